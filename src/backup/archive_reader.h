@@ -1,6 +1,6 @@
-// Reads an archive as its manifest described it at Reader::Open. Changes nothing and takes no lock, so an archiver may
-// run meanwhile. No class of this file is thread-safe. Errors name the file: kCorruption for damage, and kConfig for a
-// missing key.
+// Reads an archive as its manifest described it at Reader::Open. Changes nothing and takes no lock,
+// so an archiver may run meanwhile. No class of this file is thread-safe. Errors name the file:
+// kCorruption for damage, and kConfig for a missing key.
 #pragma once
 
 #include <cstdint>
@@ -24,7 +24,8 @@ class Reader {
   const std::string& dir() const { return dir_; }
   const Manifest& manifest() const { return manifest_; }
   std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
-  // Returns the Raft metadata in the backup's first block, after checking them against the manifest.
+  // Returns the Raft metadata in the backup's first block, after checking them against the
+  // manifest.
   Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
   // Visits the stored entries from `first` to `last` until `visit` returns an error. It skips gaps.
   Status ForEachEntry(raft::LogIndex first, raft::LogIndex last,
@@ -43,7 +44,8 @@ class Reader {
 // Returns consecutive entries, and checks their cluster, indexes and terms.
 class EntryCursor {
  public:
-  // The cursor begins after entry `index`, whose `term` is 0 if it is unknown. `archive` must outlive the cursor.
+  // The cursor begins after entry `index`, whose `term` is 0 if it is unknown. `archive` must
+  // outlive the cursor.
   EntryCursor(const Reader* archive, raft::LogIndex index, raft::Term term)
       : archive_(archive), index_(index), term_(term) {}
 

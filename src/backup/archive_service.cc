@@ -21,7 +21,8 @@ namespace {
 constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
 constexpr char kBackupMarkName[] = "/backup-mark";
 constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
-// The archiver's position is saved only this often. An outdated one merely retains more entries after a restart.
+// The archiver's position is saved only this often. An outdated one merely retains more entries
+// after a restart.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
 
 struct BackupMark {
@@ -39,9 +40,9 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
   return entries.status();
 }
 
-// Waits until a majority has synced entry `index`, and returns false after two seconds. With raft.fsync everysec or no,
-// a power cut can undo committed entries, so archiving them earlier could make the archive contradict the log. Members
-// sync within a second of being asked.
+// Waits until a majority has synced entry `index`, and returns false after two seconds. With
+// raft.fsync everysec or no, a power cut can undo committed entries, so archiving them earlier
+// could make the archive contradict the log. Members sync within a second of being asked.
 bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
   constexpr std::chrono::milliseconds kPauseMax(50);
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
@@ -60,7 +61,8 @@ ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
   if (engine_.log_on_disk()) Load();
 }
 
-// Ignores a `backup-mark` file that is damaged, or was written before a recovery changed Membership::generation.
+// Ignores a `backup-mark` file that is damaged, or was written before a recovery changed
+// Membership::generation.
 void ArchiveService::Load() {
   const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.dir() + kBackupMarkName);
   const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
@@ -132,7 +134,8 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
   KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint, ReadFingerprint(engine_.log(), index));
   KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
                         engine_.log().Entries(index + 1, last + 1, kFrameBytes));
-  // The disk may still hold uncommitted entries of an old leader, which the core has replaced already.
+  // The disk may still hold uncommitted entries of an old leader, which the core has replaced
+  // already.
   bool committed = false;
   node_.driver().Inspect([&](const raft::Core& core, const raft::Membership&) {
     committed = core.log().Matches(index, previous_term) &&

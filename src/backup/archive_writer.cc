@@ -51,7 +51,8 @@ Status Writer::Follow(const raft::Membership& group) {
     log_.reset();
     std::string to = fmt::format("{}/{}{}", dir_, kEarlierPrefix,
                                  identity::GenerationNumber(manifest_.generation));
-    // Use another folder if this one is taken: two independent recoveries can produce the same generation number.
+    // Use another folder if this one is taken: two independent recoveries can produce the same
+    // generation number.
     if (const auto taken = ReadManifest(to);
         taken.ok() && taken->generation != manifest_.generation)
       to += "-" + std::to_string(manifest_.generation);
@@ -120,7 +121,8 @@ Status Writer::AddBackup(const Backup& backup) {
 
 Status Writer::ExpireBefore(int64_t unix_ms) {
   std::vector<Backup>& backups = manifest_.backups;
-  // Search from the newest backup, so that an old one with a wrong time in the future does not block expiry.
+  // Search from the newest backup, so that an old one with a wrong time in the future does not
+  // block expiry.
   size_t expired = backups.empty() ? 0 : backups.size() - 1;
   while (expired > 0 && backups[expired].unix_ms > unix_ms) --expired;
   if (expired > 0) {

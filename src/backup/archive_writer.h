@@ -1,4 +1,5 @@
-// Changes an archive. Each change is durable at return, and a crash at any moment leaves a valid archive.
+// Changes an archive. Each change is durable at return, and a crash at any moment leaves a valid
+// archive.
 #pragma once
 
 #include <cstdint>
@@ -16,19 +17,23 @@ namespace kiwi::backup {
 // The class is not thread-safe. After an error it may only be destroyed.
 class Writer {
  public:
-  // Creates the directory if it is missing, and locks it. Returns kBusy if another writer has the lock.
+  // Creates the directory if it is missing, and locks it. Returns kBusy if another writer has the
+  // lock.
   static Result<std::unique_ptr<Writer>> Open(const std::string& dir);
 
   const Manifest& manifest() const { return manifest_; }
 
-  // Makes this the archive of the cluster with membership `group`. If a recovery has changed Membership::generation,
-  // the existing files move to a subfolder; the next call completes a move that a crash has interrupted. Returns
-  // kMismatch for another cluster or shard, and kBusy if `group` has an older generation than the archive.
+  // Makes this the archive of the cluster with membership `group`. If a recovery has changed
+  // Membership::generation, the existing files move to a subfolder; the next call completes a move
+  // that a crash has interrupted. Returns kMismatch for another cluster or shard, and kBusy if
+  // `group` has an older generation than the archive.
   Status Follow(const raft::Membership& group);
   // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
-  // The position is stored only with the next frame or backup, because a power cut may still undo entry `index`.
+  // The position is stored only with the next frame or backup, because a power cut may still undo
+  // entry `index`.
   void ContinueAt(raft::LogIndex index);
-  // Stores a result of EncodeFrame. Returns kMismatch unless it continues the history of the archive.
+  // Stores a result of EncodeFrame. Returns kMismatch unless it continues the history of the
+  // archive.
   Status Append(std::string_view bytes);
 
   // Returns the path at which the caller must store a durable backup before it calls AddBackup.
@@ -39,7 +44,8 @@ class Writer {
 
  private:
   explicit Writer(std::string dir) : dir_(std::move(dir)) {}
-  // Stores the position that ContinueAt has set, so that a new archive has its manifest before its first file.
+  // Stores the position that ContinueAt has set, so that a new archive has its manifest before its
+  // first file.
   Status StorePosition();
   Status BeginLogFile();
   Status RemoveUnlistedFiles();
@@ -48,8 +54,8 @@ class Writer {
   std::unique_ptr<storage::Files> files_;
   std::unique_ptr<storage::DirectoryLock> lock_;
   Manifest manifest_;
-  // The open log file, or null if the next frame begins a new file. A new Writer never appends to an existing file,
-  // which may end in a torn write.
+  // The open log file, or null if the next frame begins a new file. A new Writer never appends to
+  // an existing file, which may end in a torn write.
   std::unique_ptr<storage::FileWriter> log_;
 };
 

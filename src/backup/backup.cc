@@ -40,8 +40,8 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   datadir::StagedFile staged(options.dir, options.keys);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
   const bool pending = stored.ok() && stored->pending;
-  // Nothing to do: an earlier start has restored the backup, and was interrupted while bootstrapping the cluster from
-  // it.
+  // Nothing to do: an earlier start has restored the backup, and was interrupted while
+  // bootstrapping the cluster from it.
   if (pending && stored->token.value().staged.starts_with(identity::kClonePrefix)) return {};
   if (pending || !datadir::IsUninitialized(request::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,

@@ -22,9 +22,10 @@
 
 namespace kiwi::backup {
 
-// Restores a backup or an archive into the datadir::StagedFile of an empty data directory, from which the next start
-// bootstraps a new cluster. Unless `users` is null, it takes precedence over the restored users. Returns
-// kInvalidArgument if the directory has data. After any error the directory is still uninitialized.
+// Restores a backup or an archive into the datadir::StagedFile of an empty data directory, from
+// which the next start bootstraps a new cluster. Unless `users` is null, it takes precedence over
+// the restored users. Returns kInvalidArgument if the directory has data. After any error the
+// directory is still uninitialized.
 Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
@@ -44,18 +45,20 @@ class BackupFetches {
   // The arguments must outlive this object.
   BackupFetches(request::Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
 
-  // Returns the piece at `position` of the client's backup. Position 0 starts a new backup, which contains every write
-  // applied before the call. Returns kInvalidArgument if the client has no backup or the position is wrong, and kBusy
-  // if too many clients are fetching.
+  // Returns the piece at `position` of the client's backup. Position 0 starts a new backup, which
+  // contains every write applied before the call. Returns kInvalidArgument if the client has no
+  // backup or the position is wrong, and kBusy if too many clients are fetching.
   Result<BackupPiece> Read(uint64_t client_id, uint64_t position) KIWI_EXCLUDES(mu_);
   // Ends the client's backup. Call it when the connection closes.
   void Drop(uint64_t client_id) KIWI_EXCLUDES(mu_);
-  // Ends the backups of clients that have stopped fetching, because each one pins the disk space of a checkpoint.
+  // Ends the backups of clients that have stopped fetching, because each one pins the disk space of
+  // a checkpoint.
   void DropIdle() KIWI_EXCLUDES(mu_);
 
  private:
   struct Fetch {
-    // Null until the checkpoint for this backup is written. The client's requests use the reader one at a time.
+    // Null until the checkpoint for this backup is written. The client's requests use the reader
+    // one at a time.
     std::shared_ptr<raft::SnapshotReader> reader;
     int64_t used_ns = 0;
   };
@@ -70,7 +73,8 @@ class BackupFetches {
   keyspace::LazyFree lazy_free_;  // Closes readers in the background, because that may block.
 };
 
-// A server's services for backups, the archive and encryption keys. Create them before the node starts.
+// A server's services for backups, the archive and encryption keys. Create them before the node
+// starts.
 struct Backups {
   // The pointers must outlive the struct.
   Backups(request::Engine* open_engine, Clock* clock)

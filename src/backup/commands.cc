@@ -1,4 +1,5 @@
-// The commands that save a node's data: SAVE and its variants, backups, the archive, and key rotation.
+// The commands that save a node's data: SAVE and its variants, backups, the archive, and key
+// rotation.
 
 #include <string>
 #include <vector>
@@ -46,8 +47,8 @@ void ReplyCheckpointError(Context& ctx, const Status& status) {
   }
 }
 
-// Waits until this node has applied all acknowledged writes, because operators copy the checkpoint after SAVE or BGSAVE
-// as a backup. Returns false after writing an error.
+// Waits until this node has applied all acknowledged writes, because operators copy the checkpoint
+// after SAVE or BGSAVE as a backup. Returns false after writing an error.
 bool CatchUpToSave(Context& ctx) {
   const Status status = ctx.server->keyspace->CatchUp();
   if (!status.ok()) ctx.reply.Error("ERR cannot save: " + std::string(status.message()));

@@ -1,5 +1,6 @@
-// An archive frame holds consecutive committed entries (docs/formats.md). The serving node encrypts the entries with
-// its current key, but not the FrameHead, so the archiver needs no key to check that frames are consecutive.
+// An archive frame holds consecutive committed entries (docs/formats.md). The serving node encrypts
+// the entries with its current key, but not the FrameHead, so the archiver needs no key to check
+// that frames are consecutive.
 #pragma once
 
 #include <cstdint>
@@ -18,8 +19,8 @@ namespace kiwi::backup {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
-// Returns the entry's timestamp, which is safe to store unencrypted. It distinguishes two entries with the same index
-// and term, which can occur after all disks of a cluster were rolled back.
+// Returns the entry's timestamp, which is safe to store unencrypted. It distinguishes two entries
+// with the same index and term, which can occur after all disks of a cluster were rolled back.
 uint64_t Fingerprint(const raft::Entry& entry);
 inline constexpr uint64_t kUnknownFingerprint = 0;
 
@@ -51,7 +52,8 @@ Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                 const Keys& keys);
 // Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
 Result<Frame> ParseFrame(std::string_view bytes);
-// Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was altered.
+// Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was
+// altered.
 Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys);
 
 }  // namespace kiwi::backup

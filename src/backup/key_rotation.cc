@@ -12,8 +12,8 @@
 namespace kiwi::backup {
 namespace {
 
-// Returns the last log index that a rotation may drop. Writes wait while the rotation copies the later entries, so
-// entries are kept for an archiver only if they fit in kKeptBytesMax.
+// Returns the last log index that a rotation may drop. Writes wait while the rotation copies the
+// later entries, so entries are kept for an archiver only if they fit in kKeptBytesMax.
 raft::LogIndex LastDroppableIndex(request::Engine& engine) {
   constexpr uint64_t kKeptBytesMax = 64 << 20;
   const raft::LogIndex hold = engine.node().persister().ArchiverHold();
@@ -72,8 +72,8 @@ Status KeyRotation::SwitchKeys() {
 }
 
 Status KeyRotation::RewriteData() {
-  // A snapshot whose transfer began before SwitchKeys is stored under the old key, and would replace the new
-  // checkpoint.
+  // A snapshot whose transfer began before SwitchKeys is stored under the old key, and would
+  // replace the new checkpoint.
   if (engine_.snapshots().staging())
     return {StatusCode::kBusy, "this node is receiving a snapshot"};
   Status status = engine_.node().applier().WaitCheckpoint();
@@ -82,7 +82,8 @@ Status KeyRotation::RewriteData() {
                                LastDroppableIndex(engine_));
   }
   if (status.ok()) status = engine_.ResealUsers();
-  // A retry can succeed: a snapshot has replaced the checkpoint, or some applied entries are not yet in the stored log.
+  // A retry can succeed: a snapshot has replaced the checkpoint, or some applied entries are not
+  // yet in the stored log.
   if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)
     return {StatusCode::kBusy, std::string(status.message())};
   return status;

@@ -19,17 +19,18 @@ struct KeyReport {
 
 // Moves all of a node's data to the first key of its key source. The class is thread-safe.
 //
-// datadir::DataLabel lists every key that the data may need, and the node starts only if it has all of them. A rotation
-// adds the new key to that list before using it, and removes the old keys only when no data need them. So a rotation
-// may be interrupted anywhere, and is then simply repeated.
+// datadir::DataLabel lists every key that the data may need, and the node starts only if it has all
+// of them. A rotation adds the new key to that list before using it, and removes the old keys only
+// when no data need them. So a rotation may be interrupted anywhere, and is then simply repeated.
 class KeyRotation {
  public:
   // `engine` must outlive every call.
   explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
 
-  // Reloads the key source, and rewrites the data unless they need only its first key. Blocks as long as a checkpoint
-  // takes. A needed key that the source has lost stays in memory. Returns kConfig, and changes nothing, if the source
-  // fails. Returns kBusy if the caller should try again.
+  // Reloads the key source, and rewrites the data unless they need only its first key. Blocks as
+  // long as a checkpoint takes. A needed key that the source has lost stays in memory. Returns
+  // kConfig, and changes nothing, if the source fails. Returns kBusy if the caller should try
+  // again.
   Result<KeyReport> Run();
 
  private:
@@ -41,8 +42,9 @@ class KeyRotation {
   std::atomic<bool> running_{false};
 };
 
-// Checks periodically that the key source still has the keys that a restart needs. If one is lost, the operator can
-// still rotate away from it while the node runs. The check has a thread of its own, because a key command may hang.
+// Checks periodically that the key source still has the keys that a restart needs. If one is lost,
+// the operator can still rotate away from it while the node runs. The check has a thread of its
+// own, because a key command may hang.
 //
 // One thread calls Start and Stop. Any thread may call fault().
 class KeyWatch {

@@ -1,5 +1,6 @@
-// The manifest lists the files of an archive with their sizes, and is replaced only after they are durable. So unlisted
-// bytes are leftovers of a crash, and missing listed bytes are damage, even at the end of the archive.
+// The manifest lists the files of an archive with their sizes, and is replaced only after they are
+// durable. So unlisted bytes are leftovers of a crash, and missing listed bytes are damage, even at
+// the end of the archive.
 #pragma once
 
 #include <cstdint>
@@ -76,7 +77,8 @@ Status WriteManifest(const std::string& dir, const Manifest& manifest);
 
 // Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.
 std::vector<std::string> ListArchiveFiles(const std::string& dir);
-// Returns the subfolders to which Writer::Follow has moved the archives from before a recovery of the cluster.
+// Returns the subfolders to which Writer::Follow has moved the archives from before a recovery of
+// the cluster.
 std::vector<std::string> ListEarlierArchives(const std::string& dir);
 inline constexpr std::string_view kEarlierPrefix = "generation-";
 // Returns true if `dir` holds an archive, even a damaged one.

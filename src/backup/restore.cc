@@ -67,9 +67,10 @@ Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
   return {};
 }
 
-// Applies the archived entries after `host` up to the target, using the server's applier, and advances `host` to that
-// point. Run fails if it cannot reach the target, an entry needs more than `feature_level`, or a checksum of the writes
-// differs. kUnavailable means that the archive is intact, but ends before the target.
+// Applies the archived entries after `host` up to the target, using the server's applier, and
+// advances `host` to that point. Run fails if it cannot reach the target, an entry needs more than
+// `feature_level`, or a checksum of the writes differs. kUnavailable means that the archive is
+// intact, but ends before the target.
 class Replayer {
  public:
   Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
@@ -116,7 +117,8 @@ class Replayer {
     }
     if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands ? commands->records : ""));
     if (commands && target_.unix_ms && UnixMs(commands->envelope.time) >= *target_.unix_ms) {
-      // A cluster's clock starts with its first write, so a backup from before that has no time to compare.
+      // A cluster's clock starts with its first write, so a backup from before that has no time to
+      // compare.
       if (host_.clock == raft::EntryTime())
         return {StatusCode::kNotFound, "the archive has no write from before that point"};
       reached_ = true;
@@ -157,7 +159,8 @@ class Replayer {
 
   const Target& target_;
   const uint64_t feature_level_;
-  // Index of the newest backup. A replay from an older backup must reach it, or the restore would silently lose writes.
+  // Index of the newest backup. A replay from an older backup must reach it, or the restore would
+  // silently lose writes.
   const raft::LogIndex end_min_;
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;
@@ -166,8 +169,9 @@ class Replayer {
   bool reached_ = false;
 };
 
-// Calls `take` with the path of the newest backup before the target. If that backup is unreadable or `take` fails, it
-// logs a warning and tries the next older one. Returns the first error if none is left.
+// Calls `take` with the path of the newest backup before the target. If that backup is unreadable
+// or `take` fails, it logs a warning and tries the next older one. Returns the first error if none
+// is left.
 Status ChooseBackup(const Reader& archive, const Target& target,
                     FunctionRef<Status(const std::string& path)> take) {
   Status first_error;
@@ -202,8 +206,8 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
   raft::EntryTime& time = image.host_.clock;
   image.unix_ms_ = UnixMs(time);
   if (source.keep_ttl) {
-    // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset so that it stays
-    // put.
+    // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset
+    // so that it stays put.
     time.unix_offset_ms = clock->WallMs() - time.now_ms;
     image.name_ += " keep-ttl";
   }
@@ -240,7 +244,8 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
   keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
   KIWI_RETURN_IF_ERROR(
       Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_).Run());
-  // Name the image after the restored point, because two restores to that point may begin with different backups.
+  // Name the image after the restored point, because two restores to that point may begin with
+  // different backups.
   name_ =
       fmt::format("{} {}:{} {}", host_.meta.membership.generation, host_.meta.index,
                   source.until.position ? source.until.position->record : 0, host_.clock.now_ms);
@@ -280,7 +285,8 @@ void Image::ForgetShard() {
 void Image::MakeClone() {
   DropSlots([this](uint16_t slot) { return keyspace_->slots().hides(slot); });
   ForgetShard();
-  // Derive Membership::generation from the data's name, so that nodes which restored the same data get the same value.
+  // Derive Membership::generation from the data's name, so that nodes which restored the same data
+  // get the same value.
   host_.meta.membership.cluster_id = 0;
   host_.meta.membership.generation = Checksum64(name_);
 }

@@ -1,4 +1,5 @@
-// Loads a backup, or replays an archive up to a Target, to get the initial data of a cloned or recovered cluster.
+// Loads a backup, or replays an archive up to a Target, to get the initial data of a cloned or
+// recovered cluster.
 #pragma once
 
 #include <cstdint>
@@ -21,11 +22,13 @@ struct RestoreSource {
   bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
 };
 
-// Holds restored data in memory. Only one thread may use it, so callers need not lock the keyspace..
+// Holds restored data in memory. Only one thread may use it, so callers need not lock the
+// keyspace..
 class Image {
  public:
-  // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the data need more than
-  // `feature_level`. For an archive, the caller must have called lua::ReserveApplyInterpreter.
+  // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the
+  // data need more than `feature_level`. For an archive, the caller must have called
+  // lua::ReserveApplyInterpreter.
   static Result<Image> Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                             Clock* clock);
 

@@ -55,7 +55,8 @@ Result<int64_t> ParseUtc(std::string_view text) {
     std::string_view rest = end;
     const int64_t ms = TakeFractionMs(&rest);
     const int day = parts.tm_mday;
-    // timegm turns 30 February into a day in March, so the check of tm_mday below rejects such dates.
+    // timegm turns 30 February into a day in March, so the check of tm_mday below rejects such
+    // dates.
     const int64_t seconds = timegm(&parts);
     if (rest == "Z" && parts.tm_mday == day) return seconds * 1000 + ms;
   }

@@ -1,5 +1,5 @@
-// Parses the point at which a restore stops. The write at that point is not restored, so that an operator can give the
-// position or the time that `kiwi-ctl log` shows for a bad command.
+// Parses the point at which a restore stops. The write at that point is not restored, so that an
+// operator can give the position or the time that `kiwi-ctl log` shows for a bad command.
 #pragma once
 
 #include <cstdint>
@@ -20,11 +20,12 @@ struct Target {
   bool empty() const { return !position && !unix_ms; }
 };
 
-// Parses the arguments of --until-index and --until-time, which are empty if they were not given. Errors are
-// kInvalidArgument.
+// Parses the arguments of --until-index and --until-time, which are empty if they were not given.
+// Errors are kInvalidArgument.
 Result<Target> ParseTarget(std::string_view until_index, std::string_view until_time);
 
-// Parses a time such as 2026-03-01T12:00:00Z into Unix milliseconds. The seconds may have a fraction.
+// Parses a time such as 2026-03-01T12:00:00Z into Unix milliseconds. The seconds may have a
+// fraction.
 Result<int64_t> ParseUtc(std::string_view text);
 std::string FormatUtc(int64_t unix_ms);
 

@@ -34,7 +34,8 @@ std::string FindBuildId(const char* notes, size_t size) {
   return {};
 }
 
-// Callback for dl_iterate_phdr, which visits the program before its libraries. Returns 1 to stop after the program.
+// Callback for dl_iterate_phdr, which visits the program before its libraries. Returns 1 to stop
+// after the program.
 int OnObject(dl_phdr_info* object, size_t, void* found) {
   for (int i = 0; i < object->dlpi_phnum; ++i) {
     const auto& part = object->dlpi_phdr[i];

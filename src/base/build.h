@@ -13,8 +13,9 @@ extern const std::string_view kKiwiVersion;
 // Returns "0" if the program was linked without one.
 const std::string& BuildId();
 
-// The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients decide by them
-// which features to use. kRedisVersion is the Redis version that Valkey itself reports.
+// The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients
+// decide by them which features to use. kRedisVersion is the Redis version that Valkey itself
+// reports.
 inline constexpr std::string_view kRedisVersion = "7.2.4";
 inline constexpr int kRedisVersionNumber = 0x070204;
 inline constexpr std::string_view kServerName = "valkey";

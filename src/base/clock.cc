@@ -24,8 +24,8 @@ class OsClock final : public Clock {
   int64_t WallMs() override { return WallUs() / 1000; }
 
   int64_t WallUs() override { return ReadNs(CLOCK_REALTIME) / 1000; }
-  // Uses CLOCK_BOOTTIME because CLOCK_MONOTONIC stops during a suspend. With that clock, a leader would wake up
-  // believing that its lease is still valid.
+  // Uses CLOCK_BOOTTIME because CLOCK_MONOTONIC stops during a suspend. With that clock, a leader
+  // would wake up believing that its lease is still valid.
   int64_t MonotonicNs() override { return ReadNs(CLOCK_BOOTTIME); }
 };
 
@@ -41,8 +41,8 @@ Clock& SystemClock() {
 namespace {
 
 #if defined(__x86_64__)
-// Reads the monotonic clock and the time stamp counter at nearly the same moment. Retries if the thread was
-// preempted between the reads, which would skew the measured rate for good.
+// Reads the monotonic clock and the time stamp counter at nearly the same moment. Retries if the
+// thread was preempted between the reads, which would skew the measured rate for good.
 std::pair<int64_t, uint64_t> ReadBothClocks() {
   constexpr int64_t kApartNsMax = 200;
   for (int attempts_left = 100;; --attempts_left) {

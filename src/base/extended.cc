@@ -69,8 +69,8 @@ Extended::Extended() : kind_(MPFR_ZERO_KIND) {}
 
 bool Extended::Parse(std::string_view text, Extended* value) {
   if (text.empty() || text.size() >= kFloatTextBytesMax) return false;
-  // Reject forms that MPFR accepts but Redis does not: leading white space, "@inf@" and "1@5". The base is given
-  // explicitly, because base 0 would also accept "0b1".
+  // Reject forms that MPFR accepts but Redis does not: leading white space, "@inf@" and "1@5". The
+  // base is given explicitly, because base 0 would also accept "0b1".
   if (text.front() <= ' ' || text.find('@') != std::string_view::npos) return false;
   const int base = text.find_first_of("xX") == std::string_view::npos ? 10 : 16;
 

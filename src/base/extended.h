@@ -1,5 +1,6 @@
-// The 80-bit floating-point number of the x87 unit, computed by MPFR. INCRBYFLOAT and HINCRBYFLOAT use
-// it instead of `long double`, so every node gets the results of Redis on x86-64, whatever its processor.
+// The 80-bit floating-point number of the x87 unit, computed by MPFR. INCRBYFLOAT and HINCRBYFLOAT
+// use it instead of `long double`, so every node gets the results of Redis on x86-64, whatever its
+// processor.
 #pragma once
 
 #include <cstdint>
@@ -8,20 +9,20 @@
 
 namespace kiwi {
 
-// Call this before any function of MPFR. It gives every thread the same exponent range, that of the x87
-// unit, and frees the thread's caches when the thread ends.
+// Call this before any function of MPFR. It gives every thread the same exponent range, that of the
+// x87 unit, and frees the thread's caches when the thread ends.
 void PrepareMpfrThread();
 
-// An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, it keeps all 64 bits of
-// subnormal numbers, which makes no difference in the 17 decimals that ToString prints.
+// An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, it keeps all 64
+// bits of subnormal numbers, which makes no difference in the 17 decimals that ToString prints.
 class Extended {
  public:
   // Constructs zero.
   Extended();
 
-  // Parses the whole text as strtold does (including hexadecimal, "inf" and "+1") and rounds to nearest.
-  // Returns false and leaves *value unchanged for other text, a leading space, NaN, 5 KiB of text or more,
-  // and a number that overflows or underflows to zero.
+  // Parses the whole text as strtold does (including hexadecimal, "inf" and "+1") and rounds to
+  // nearest. Returns false and leaves *value unchanged for other text, a leading space, NaN, 5 KiB
+  // of text or more, and a number that overflows or underflows to zero.
   static bool Parse(std::string_view text, Extended* value);
 
   // Returns the largest finite number.
@@ -32,7 +33,8 @@ class Extended {
   // The number must be finite.
   std::string ToString() const;
 
-  // Rounds to nearest, ties to even. The sum is not finite if it overflows or an operand is not finite.
+  // Rounds to nearest, ties to even. The sum is not finite if it overflows or an operand is not
+  // finite.
   friend Extended operator+(const Extended& a, const Extended& b);
   friend Extended operator-(const Extended& a, const Extended& b);
   friend bool operator<(const Extended& a, const Extended& b);

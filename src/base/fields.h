@@ -1,6 +1,7 @@
 // Encodes structs as bytes, field by field (docs/formats.md, "Fields").
 //
-// Supported are integers, enumerations, strings, vectors, optionals, variants, and structs that list their fields:
+// Supported are integers, enumerations, strings, vectors, optionals, variants, and structs that
+// list their fields:
 //
 //   struct Address {
 //     std::string host;
@@ -8,10 +9,11 @@
 //     static auto Fields(auto& a) { return std::tie(a.host, a.port); }
 //   };
 //
-// To extend a struct, add the field at the end of its list. Older builds skip the field, and newer ones keep its
-// default if it is missing. To extend a variant, add the alternative at the end; older builds cannot decode it. A
-// struct with a method `bool Valid() const` decodes only if that returns true. An enumeration decodes to any value
-// of its underlying type. A decoded string_view points into the input.
+// To extend a struct, add the field at the end of its list. Older builds skip the field, and newer
+// ones keep its default if it is missing. To extend a variant, add the alternative at the end;
+// older builds cannot decode it. A struct with a method `bool Valid() const` decodes only if that
+// returns true. An enumeration decodes to any value of its underlying type. A decoded string_view
+// points into the input.
 #pragma once
 
 #include <optional>
@@ -54,7 +56,8 @@ void Put(std::string* out, const T& value) {
 template <typename T>
 bool Get(std::string_view* in, T* value);
 
-// Reads the next field of a struct. A missing field keeps its default, which must be valid like any other value.
+// Reads the next field of a struct. A missing field keeps its default, which must be valid like any
+// other value.
 template <typename T>
 bool GetField(std::string_view* in, T* field) {
   if (!in->empty()) return Get(in, field);
@@ -65,7 +68,8 @@ bool GetField(std::string_view* in, T* field) {
   return true;
 }
 
-// Reads a value from the start of `*in` into a default-constructed `*value`. Returns false if it is malformed.
+// Reads a value from the start of `*in` into a default-constructed `*value`. Returns false if it is
+// malformed.
 template <typename T>
 bool Get(std::string_view* in, T* value) {
   uint64_t number = 0;

@@ -5,7 +5,8 @@
 namespace kiwi {
 namespace {
 
-// GlobMatch gives up on a costly match after this many steps, because the cost can reach |pattern| * |text|.
+// GlobMatch gives up on a costly match after this many steps, because the cost can reach |pattern|
+// * |text|.
 constexpr size_t kMaxSteps = 10'000'000;
 
 unsigned char FoldCase(char c, bool ignore_case) {
@@ -13,8 +14,8 @@ unsigned char FoldCase(char c, bool ignore_case) {
   return ignore_case && byte >= 'A' && byte <= 'Z' ? static_cast<unsigned char>(byte + 32) : byte;
 }
 
-// Returns true if the byte `text` is in the class. `pattern` starts after the '['. Sets *used to the length of the
-// class, including its ']'.
+// Returns true if the byte `text` is in the class. `pattern` starts after the '['. Sets *used to
+// the length of the class, including its ']'.
 bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
   const unsigned char wanted = FoldCase(text, ignore_case);
   size_t i = 0;

@@ -2,17 +2,18 @@
 //   *      any bytes, none included          ?       exactly one byte
 //   [ab]   one of them                       [^ab]   one that is none of them
 //   [a-c]  a range, in either direction      \x      x itself
-// Patterns match bytes, not characters. An unterminated class extends to the end of the pattern, "[]" matches
-// nothing, and a backslash at the very end stands for itself.
+// Patterns match bytes, not characters. An unterminated class extends to the end of the pattern,
+// "[]" matches nothing, and a backslash at the very end stands for itself.
 #pragma once
 
 #include <string_view>
 
 namespace kiwi {
 
-// Returns true if the pattern matches all of `text`. Backtracks only to the last star, so the cost is at most
-// |pattern| * |text|, even for "a*a*a*a*b". Most patterns take a few steps per byte. Steps beyond that are added to
-// *excess, and such a match gives up and returns false after ten million steps.
+// Returns true if the pattern matches all of `text`. Backtracks only to the last star, so the cost
+// is at most |pattern| * |text|, even for "a*a*a*a*b". Most patterns take a few steps per byte.
+// Steps beyond that are added to *excess, and such a match gives up and returns false after ten
+// million steps.
 bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case = false,
                size_t* excess = nullptr);
 

@@ -22,8 +22,8 @@ namespace {
 
 constexpr uint16_t kCrc16Polynomial = 0x1021;
 
-// Lookup tables for a CRC16 that handles eight bytes per step. Speed matters, because each command computes the
-// slot of its key several times.
+// Lookup tables for a CRC16 that handles eight bytes per step. Speed matters, because each command
+// computes the slot of its key several times.
 constexpr auto kCrc16Tables = [] {
   std::array<std::array<uint16_t, 256>, 8> t{};
   for (unsigned i = 0; i < 256; ++i) {
@@ -70,8 +70,8 @@ uint16_t Crc16(std::string_view s) {
   return static_cast<uint16_t>(crc);
 }
 
-// Returns false if the key certainly has no hash tag. Searches for '{' a word at a time, because most keys are too
-// short for memchr to pay off.
+// Returns false if the key certainly has no hash tag. Searches for '{' a word at a time, because
+// most keys are too short for memchr to pay off.
 bool MayHaveTag(std::string_view key) {
   constexpr uint64_t kOnes = 0x0101010101010101;
   constexpr size_t kLong = 64;

@@ -137,7 +137,8 @@ void LogLine(size_t module, LogLevel level, std::string line) {
 
 namespace {
 
-// Fields beyond this many are appended to the event text, because making names unique takes cubic time.
+// Fields beyond this many are appended to the event text, because making names unique takes cubic
+// time.
 constexpr size_t kLogFieldsMax = 64;
 
 struct LogField {
@@ -198,7 +199,8 @@ nlohmann::ordered_json TypedValue(const LogField& field) {
   if (text == "true" || text == "false") return text == "true";
   if (uint64_t number = 0; ParseUint64(text, &number)) return number;
   if (int64_t number = 0; ParseInt64(text, &number)) return number;
-  // Only text with a decimal point counts as a double, so that ids such as 007 and 1e5 stay strings.
+  // Only text with a decimal point counts as a double, so that ids such as 007 and 1e5 stay
+  // strings.
   const bool has_point = text.find('.') != std::string_view::npos;
   if (double number = 0; has_point && ParseDouble(text, &number)) return number;
   return text;

@@ -3,8 +3,8 @@
 //
 //   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
 //
-// Each top-level folder of src/ is a module with its own level. A disabled line costs one load from a fixed
-// address.
+// Each top-level folder of src/ is a module with its own level. A disabled line costs one load from
+// a fixed address.
 #pragma once
 
 #include <spdlog/fmt/fmt.h>
@@ -66,7 +66,8 @@ void SetLogLevels(const LogLevels& levels);
 void SetLogFormat(LogFormat format);
 void FlushLog();
 
-// Writes a line, whatever the module's level. During a TraceScope (base/trace.h) it ends with trace=ID.
+// Writes a line, whatever the module's level. During a TraceScope (base/trace.h) it ends with
+// trace=ID.
 void LogLine(size_t module, LogLevel level, std::string line);
 
 // Rate limit for a log line that could otherwise flood the log. Thread-safe.
@@ -105,8 +106,9 @@ struct LogRecord {
   std::string_view text;  // an event, then key=value or key="a value" fields
 };
 
-// Returns the JSON line, with its newline. Unquoted numbers, true and false become JSON numbers and booleans,
-// except for trace ids. A field whose name is already used gets the suffix "_". Invalid UTF-8 becomes U+FFFD.
+// Returns the JSON line, with its newline. Unquoted numbers, true and false become JSON numbers and
+// booleans, except for trace ids. A field whose name is already used gets the suffix "_". Invalid
+// UTF-8 becomes U+FFFD.
 std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi

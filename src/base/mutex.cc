@@ -7,7 +7,8 @@
 namespace kiwi {
 namespace {
 
-// Spins before sleeping. Keyspace stripes are held for about a microsecond, so this avoids most sleeps.
+// Spins before sleeping. Keyspace stripes are held for about a microsecond, so this avoids most
+// sleeps.
 constexpr int kSpins = 64;
 
 void Pause() {

@@ -34,8 +34,8 @@ bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 inline char* FormatInt64(char* out, int64_t value) {
   return std::to_chars(out, out + kMaxInt64Chars, value).ptr;
 }
-// Writes the shortest text that reads back as `value`, or "inf", "-inf" or "nan". Integers up to 2^62
-// keep all their digits.
+// Writes the shortest text that reads back as `value`, or "inf", "-inf" or "nan". Integers up to
+// 2^62 keep all their digits.
 char* FormatDouble(char* out, double value);
 
 }  // namespace kiwi

@@ -35,8 +35,8 @@ Pair operator/(const Pair& a, double b) {
 
 Pair Square(double x) { return Pair{x} * Pair{x}; }
 
-// Sums a power series in which term n + 1 is term n times square * up(n) / down(n). Large terms are added in
-// double-double precision; for terms that are small relative to the sum, double is enough.
+// Sums a power series in which term n + 1 is term n times square * up(n) / down(n). Large terms are
+// added in double-double precision; for terms that are small relative to the sum, double is enough.
 template <typename Factor>
 Pair SumSeries(const Pair& first, const Pair& square, Factor up, Factor down) {
   constexpr int kTermsMax = 80;

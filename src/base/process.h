@@ -15,10 +15,11 @@ void ReleaseFreeMemory();
 
 // --- the process list ---
 //
-// Removes secrets from what `ps` and /proc show of this process. Call these functions before threads
-// start.
+// Removes secrets from what `ps` and /proc show of this process. Call these functions before
+// threads start.
 
-// The text shown instead of a secret argument. One byte long, so that it fits in place of any secret.
+// The text shown instead of a secret argument. One byte long, so that it fits in place of any
+// secret.
 inline constexpr std::string_view kMaskedArgument = "*";
 
 // Overwrites each argument of main() in `argv` with the text at the same index in `shown`, which is

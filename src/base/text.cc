@@ -8,7 +8,8 @@
 namespace kiwi {
 namespace {
 
-// Returns the length of the printable UTF-8 character at the start of `text`, or 0 if there is none.
+// Returns the length of the printable UTF-8 character at the start of `text`, or 0 if there is
+// none.
 size_t PrintableLength(std::string_view text) {
   const auto lead = static_cast<uint8_t>(text.front());
   if (lead < 0x80) return (lead >= ' ' && lead != 0x7f) || lead == '\t' ? 1 : 0;
@@ -19,7 +20,8 @@ size_t PrintableLength(std::string_view text) {
     if ((c & 0xc0) != 0x80) return 0;
     point = point << 6 | (c & 0x3f);
   }
-  // The lowest accepted code point for each length. Lower ones are control characters or overlong encodings.
+  // The lowest accepted code point for each length. Lower ones are control characters or overlong
+  // encodings.
   constexpr uint32_t kPointMin[] = {0, 0, 0xa0, 0x800, 0x10000};
   const bool surrogate = point >= 0xd800 && point < 0xe000;
   return point >= kPointMin[length] && point <= 0x10ffff && !surrogate ? length : 0;

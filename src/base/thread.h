@@ -36,8 +36,8 @@ template <typename Run>
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
 // Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
 //
-// MayBlock describes the thread, not the work. Slow work is marked by scheduler::Affinity for a task, and by
-// raft::Proposal::slow for a write.
+// MayBlock describes the thread, not the work. Slow work is marked by scheduler::Affinity for a
+// task, and by raft::Proposal::slow for a write.
 enum class MayBlock : bool { kNo, kYes };
 
 // A background thread that runs either posted tasks (in order) and a periodic tick, or a loop that
@@ -52,26 +52,29 @@ class ServiceThread {
   explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
   ~ServiceThread() { Stop(); }
 
-  // Starts the thread, which runs posted tasks and calls `tick` every `period_ms` and soon after each Wake.
-  // Does nothing if the thread has been started. Start and Stop must not run at the same time.
+  // Starts the thread, which runs posted tasks and calls `tick` every `period_ms` and soon after
+  // each Wake. Does nothing if the thread has been started. Start and Stop must not run at the same
+  // time.
   Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
   // Starts without periodic work.
   Status Start(const std::string& name) {
     return Start(name, /*period_ms=*/3'600'000, [] {});
   }
-  // Starts the thread with `loop` instead of tasks and ticks. `loop` must return soon after Sleep returns false.
+  // Starts the thread with `loop` instead of tasks and ticks. `loop` must return soon after Sleep
+  // returns false.
   Status StartLoop(const std::string& name, std::function<void()> loop);
   // Finishes the current task and drops the others. Idempotent.
   void Stop();
 
   // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
   bool Post(std::function<void()> task);
-  // Wraps `answer` in an asynchronous request handler, which any thread may call. The handler posts a task that
-  // passes the result of `answer` to the Reply, or replies with kBusy if Post fails.
+  // Wraps `answer` in an asynchronous request handler, which any thread may call. The handler posts
+  // a task that passes the result of `answer` to the Reply, or replies with kBusy if Post fails.
   std::function<void(std::string, Reply)> Handler(
       std::function<Result<std::string>(const std::string&)> answer);
   void Wake();
-  // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false after Stop.
+  // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false
+  // after Stop.
   bool Sleep(std::chrono::nanoseconds duration);
   bool stopping() const { return stopping_; }
   // The flag that stopping() reads, for long calls that poll it.

@@ -1,5 +1,5 @@
-// The sizes at which a command takes another code path. A threshold may change where and when work runs,
-// but never its result.
+// The sizes at which a command takes another code path. A threshold may change where and when work
+// runs, but never its result.
 //
 // The matrix test (tests/integration/matrix) reads this file and runs every command on both sides
 // of each threshold. Put a new threshold below the heading of its unit, as `N` or `N << M`.
@@ -21,8 +21,8 @@ inline constexpr size_t kNoteEachMax = 4096;
 
 // --- value_bytes: of a stored value ---
 
-// A larger value is stored outside its Object, because a checkpoint copies the inline values of up to 32 objects at
-// once.
+// A larger value is stored outside its Object, because a checkpoint copies the inline values of up
+// to 32 objects at once.
 inline constexpr size_t kInlineValueMax = 1536;
 // A string of at most this size is always copied into the reply under the lock, without a cursor.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
@@ -32,9 +32,11 @@ inline constexpr size_t kSmallValueBytes = 8 << 10;
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
 // A read copies at most this much under its locks, and defers the rest of its reply.
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
-// A connection pauses executing requests once its unsent replies exceed this size, so that they can be sent.
+// A connection pauses executing requests once its unsent replies exceed this size, so that they can
+// be sent.
 inline constexpr size_t kPassReplyBytesMax = 1 << 20;
-// Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100 microseconds.
+// Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100
+// microseconds.
 inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // --- arguments: of a command ---
@@ -55,17 +57,19 @@ inline constexpr size_t kShortGrowth = 64 << 10;
 inline constexpr size_t kSmallWriteBytes = 64 << 10;
 // A session stops adding requests to a batch once they have this many bytes.
 inline constexpr size_t kMaxBatchBytes = 256 << 10;
-// A batch of requests, a transaction or a set of encoded writes above this size is too slow for a net loop.
+// A batch of requests, a transaction or a set of encoded writes above this size is too slow for a
+// net loop.
 inline constexpr size_t kFastBytes = 1 << 20;
 // An argument of this size or more is uploaded to the log ahead of its command.
 inline constexpr size_t kUploadBytesMin = 2 << 20;
 
 // --- commands: of a pipeline or a transaction ---
 
-// A net loop may run a normally slow command itself if its values are small, but only this many times in one pass
-// over a batch (request::Pass).
+// A net loop may run a normally slow command itself if its values are small, but only this many
+// times in one pass over a batch (request::Pass).
 inline constexpr size_t kSmallCallsMax = 32;
-// At most this many reads that follow a write in a pipeline are handed to the applier along with the writes.
+// At most this many reads that follow a write in a pipeline are handed to the applier along with
+// the writes.
 inline constexpr size_t kAttachedReadsMax = 128;
 // A batch has at most this many requests.
 inline constexpr size_t kMaxBatchRequests = 1024;

@@ -58,8 +58,9 @@ struct TraceLine {
   std::string text;
 };
 
-// Keeps a line about a traced request for RAFT.TRACE, and logs it at kInfo. The logging is rate-limited, so that
-// clients cannot fill the disk. Does nothing if spans are enabled and `id` is a W3C traceparent.
+// Keeps a line about a traced request for RAFT.TRACE, and logs it at kInfo. The logging is
+// rate-limited, so that clients cannot fill the disk. Does nothing if spans are enabled and `id` is
+// a W3C traceparent.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // Returns the retained lines of a request, oldest first.
@@ -67,8 +68,8 @@ std::vector<TraceLine> FindTrace(std::string_view id);
 
 // --- spans ---
 //
-// OpenTelemetry spans, and the queue in which they wait for the exporter (monitoring/otlp_exporter.h).
-// A request yields spans if its trace id is a W3C traceparent:
+// OpenTelemetry spans, and the queue in which they wait for the exporter
+// (monitoring/otlp_exporter.h). A request yields spans if its trace id is a W3C traceparent:
 // https://www.w3.org/TR/trace-context/#traceparent-header
 
 // Names a trace, and a span in it.
@@ -129,7 +130,8 @@ class SpanQueue {
   uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
 
  private:
-  // Every request reads enabled_ and one_in_, so alignas keeps the often-written fields off their cache line.
+  // Every request reads enabled_ and one_in_, so alignas keeps the often-written fields off their
+  // cache line.
   std::atomic<bool> enabled_{false};
   std::atomic<uint64_t> one_in_{0};
 

@@ -1,5 +1,6 @@
 // How all ports treat unauthenticated peers: how long the reply to a login is delayed, and which
-// connection is evicted when there are too many (docs/decisions/079-unauthenticated-connections.md).
+// connection is evicted when there are too many
+// (docs/decisions/079-unauthenticated-connections.md).
 #pragma once
 
 #include <array>
@@ -17,10 +18,11 @@ using PeerSource = uint64_t;
 // Returns the source of a connected socket. Unix sockets and broken connections share one source.
 PeerSource SourceOf(int fd);
 
-// Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per second. Beyond that,
-// replies to its logins are delayed. That includes successful logins, or a guesser would know from a late reply
-// that the password was wrong. No login is refused, and none is delayed by more than kDelayMsMax, so nobody can
-// lock others out. Thread-safe, and uses a fixed amount of memory.
+// Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per
+// second. Beyond that, replies to its logins are delayed. That includes successful logins, or a
+// guesser would know from a late reply that the password was wrong. No login is refused, and none
+// is delayed by more than kDelayMsMax, so nobody can lock others out. Thread-safe, and uses a fixed
+// amount of memory.
 class LoginThrottle {
  public:
   static constexpr int64_t kFailureMs = 100;
@@ -29,14 +31,15 @@ class LoginThrottle {
 
   LoginThrottle();
 
-  // Counts a login at the monotonic time `now_ms`. Returns the milliseconds for which the caller must
-  // delay its answer, and all further requests of its connection.
+  // Counts a login at the monotonic time `now_ms`. Returns the milliseconds for which the caller
+  // must delay its answer, and all further requests of its connection.
   int64_t Count(PeerSource source, bool accepted, int64_t now_ms) KIWI_EXCLUDES(mu_);
 
  private:
   const uint64_t seed_;
   Mutex mu_;
-  // For each hash of a PeerSource, the time at which its penalty ends. Each failed login adds kFailureMs.
+  // For each hash of a PeerSource, the time at which its penalty ends. Each failed login adds
+  // kFailureMs.
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
@@ -44,16 +47,18 @@ class LoginThrottle {
 struct Evictable {
   enum class Stage : uint8_t { kSilent, kTalking, kLoggedIn };
 
-  // Returns kSilent if no byte has arrived on the TCP socket, whether read or not, or else kTalking.
+  // Returns kSilent if no byte has arrived on the TCP socket, whether read or not, or else
+  // kTalking.
   static Stage StageOf(int fd);
 
   PeerSource source = 0;
   Stage stage = Stage::kSilent;
 };
 
-// Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest first. Normally
-// picks a connection that has sent nothing (kSilent), then one that has not logged in (kTalking), and a logged-in
-// one last. Within that group, it picks the oldest connection of the source that has the most.
+// Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest
+// first. Normally picks a connection that has sent nothing (kSilent), then one that has not logged
+// in (kTalking), and a logged-in one last. Within that group, it picks the oldest connection of the
+// source that has the most.
 size_t ChooseEvicted(std::span<const Evictable> connections);
 
 }  // namespace kiwi

@@ -29,8 +29,9 @@ constexpr std::string_view kKeepUsersCommand = "_keep-users";
 constexpr std::string_view kAddUsers = "add";
 // The common prefix of the per-user records (acl::kUserRecords) and of the records about all users.
 constexpr std::string_view kAllUserRecords = "user";
-// A record with this prefix holds the version that created a user. It tells a shard that has missed some
-// versions whether the user was deleted and created again. Users from before version 1 have none.
+// A record with this prefix holds the version that created a user. It tells a shard that has missed
+// some versions whether the user was deleted and created again. Users from before version 1 have
+// none.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
 
 struct SharedUser {
@@ -112,7 +113,8 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   return state;
 }
 
-// Stores the users and the version. Only users that differ are touched, so that the others keep their connections.
+// Stores the users and the version. Only users that differ are touched, so that the others keep
+// their connections.
 void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
   for (const SharedUser& present : CaptureUsers(records)) {
     const SharedUser* const wanted = FindSharedUser(users, present.name);
@@ -137,8 +139,8 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
       wanted.*setting->value = value;
   }
   if (keyspace.ChangeSettings(wanted).ok()) return {};
-  // Retry with the current number of databases: lowering it fails while a dropped database has keys, and that must not
-  // keep the rest of the copy, such as a new password, from taking effect.
+  // Retry with the current number of databases: lowering it fails while a dropped database has
+  // keys, and that must not keep the rest of the copy, such as a new password, from taking effect.
   wanted.databases = keyspace.databases();
   return keyspace.ChangeSettings(wanted);
 }
@@ -169,15 +171,17 @@ Status KeepUsers(Records& records, Args args) {
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
   KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
-  // Store one version less, so that this shard still accepts the full copy of `newest`, with functions and settings.
+  // Store one version less, so that this shard still accepts the full copy of `newest`, with
+  // functions and settings.
   if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
   return {};
 }
 
 // --- changes by clients ---
 
-// Runs the handler of an internal write that changes users, functions or settings. The first shard raises
-// its version if the state changes, and any other shard refuses the write. The caller holds all stripes.
+// Runs the handler of an internal write that changes users, functions or settings. The first shard
+// raises its version if the state changes, and any other shard refuses the write. The caller holds
+// all stripes.
 template <Handler kChange>
 void Shared(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
@@ -185,7 +189,8 @@ void Shared(Context& ctx) {
   if (!IsFirstShard(records))
     return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
 
-  // Raise the version only if the state differs afterwards, because cluster clients repeat a change on every node.
+  // Raise the version only if the state differs afterwards, because cluster clients repeat a change
+  // on every node.
   const SharedState before = CaptureSharedState(ctx.keyspace);
   kChange(ctx);
   const SharedState after = CaptureSharedState(ctx.keyspace);

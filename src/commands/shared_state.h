@@ -1,5 +1,6 @@
-// ACL users, function libraries and the replicated settings are the shared state of all shards. The first
-// shard holds it, and each other shard's log holds a copy. cluster/shards/shared/README.md traces a change.
+// ACL users, function libraries and the replicated settings are the shared state of all shards. The
+// first shard holds it, and each other shard's log holds a copy. cluster/shards/shared/README.md
+// traces a change.
 #pragma once
 
 #include <cstdint>
@@ -22,23 +23,28 @@ inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 // Replies with OK, with TRYAGAIN for kBusy, or with ERR.
 void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status);
 
-// `_shared-copy <version> <state>` replaces a shard's copy of the shared state, unless that copy is at least as new.
+// `_shared-copy <version> <state>` replaces a shard's copy of the shared state, unless that copy is
+// at least as new.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
-// The record with the version of the shared state, in decimal. The first shard has none until its first change.
+// The record with the version of the shared state, in decimal. The first shard has none until its
+// first change.
 inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 
-// Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on the first
-// shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller holds a stripe.
+// Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on
+// the first shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller
+// holds a stripe.
 uint64_t SharedVersion(const keyspace::Records& records);
-// Encodes the users, functions and settings as the <state> of kSharedCopyCommand. The caller holds a stripe.
+// Encodes the users, functions and settings as the <state> of kSharedCopyCommand. The caller holds
+// a stripe.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state);
 
 // `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Works like `_config`, but has no effect once any setting was changed. The first leader of a new cluster logs it.
+// Works like `_config`, but has no effect once any setting was changed. The first leader of a new
+// cluster logs it.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
@@ -46,16 +52,19 @@ std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions&
 
 // Returns true for a well-formed internal write by which a client changes the shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
-// Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
+// Returns the records of the ACL users and of their version, or nothing if there are none. The
+// caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces the records of the users and their version by `encoded`, from EncodeUsers. With `add`, it keeps the users
-// that `encoded` lacks, and never replaces an existing default user by one without a password.
+// Replaces the records of the users and their version by `encoded`, from EncodeUsers. With `add`,
+// it keeps the users that `encoded` lacks, and never replaces an existing default user by one
+// without a password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
-// Returns the command that gives a recovered cluster the users in `encoded`, as InstallEncodedUsers does. The command
-// has no effect on a shard that has a later version.
+// Returns the command that gives a recovered cluster the users in `encoded`, as InstallEncodedUsers
+// does. The command has no effect on a shard that has a later version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
-// Applies only the users and the version of a `_shared-copy` or `_keep-users` command. Ignores other commands.
+// Applies only the users and the version of a `_shared-copy` or `_keep-users` command. Ignores
+// other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
 }  // namespace kiwi::commands

@@ -11,7 +11,8 @@
 namespace kiwi::config {
 namespace {
 
-// Removes a flag that applies to one start only, and so is not an option. Returns its value, or an empty string.
+// Removes a flag that applies to one start only, and so is not an option. Returns its value, or an
+// empty string.
 Result<std::string> TakeFlag(std::string_view name, std::string_view wants, CommandLine* line) {
   const auto flag = std::find_if(line->overrides.begin(), line->overrides.end(),
                                  [name](const Override& o) { return o.name == name; });

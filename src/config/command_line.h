@@ -13,13 +13,15 @@
 
 namespace kiwi::config {
 
-// One option, as in Redis: `--port 7000`, `--save 900 1 300 10`; also `--port=7000` and `"--port 7000"`.
+// One option, as in Redis: `--port 7000`, `--save 900 1 300 10`; also `--port=7000` and `"--port
+// 7000"`.
 struct Override {
   std::string name;                // Without the dashes.
   std::vector<std::string> words;  // Up to the next argument that begins with --.
 };
 
-// The name of a special Override that holds the text of the standard input, which is parsed like a file.
+// The name of a special Override that holds the text of the standard input, which is parsed like a
+// file.
 inline constexpr std::string_view kStandardInput = "-";
 
 struct CommandLine {
@@ -30,8 +32,8 @@ struct CommandLine {
   bool reads_stdin = false;  // The caller must put kStandardInput before the other overrides.
   std::string file;          // Empty if there is none.
   std::string restore_from;  // The backup to start from, or empty.
-  // --until-index, --until-time and --keep-ttl, which require restore_from. A string is empty if its flag was not
-  // given.
+  // --until-index, --until-time and --keep-ttl, which require restore_from. A string is empty if
+  // its flag was not given.
   std::string until_index;
   std::string until_time;
   bool keep_ttl = false;
@@ -44,13 +46,14 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
 // Returns the arguments with kMaskedArgument in place of each secret.
 std::vector<std::string> MaskSecrets(std::span<const std::string> args);
 
-// Removes --restore-from, --until-index, --until-time and --keep-ttl from arguments that ParseCommandLine has accepted.
+// Removes --restore-from, --until-index, --until-time and --keep-ttl from arguments that
+// ParseCommandLine has accepted.
 void RemoveRestoreArgs(std::vector<std::string>* args);
 
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();
-// Returns a configuration file with every option that has an effect, set to its default. The basic options come
-// first. utils/generate_reference.py parses this text.
+// Returns a configuration file with every option that has an effect, set to its default. The basic
+// options come first. utils/generate_reference.py parses this text.
 std::string AllOptionsAsFile();
 
 }  // namespace kiwi::config

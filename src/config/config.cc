@@ -197,7 +197,8 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
       const Value& current = (*values)[*option];
       const auto value =
           ParseValueText(Options()[*option], pair.second, /*verbatim=*/true, current);
-      // An immutable secret is refused even with its current value, because success would confirm a guess.
+      // An immutable secret is refused even with its current value, because success would confirm a
+      // guess.
       const bool secret = Options()[*option].Has(kSecret) && !current.text.empty();
       if (!value.ok() || value->text != current.text || secret) {
         return fail(name, "can't set immutable config");
@@ -277,7 +278,8 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
     MutexLock lock(mu_);
     values_ = before;
   }
-  // Roll back by calling the listeners again. They have accepted the old values before, so errors are ignored.
+  // Roll back by calling the listeners again. They have accepted the old values before, so errors
+  // are ignored.
   for (const Listener* const listener : called) (void)(*listener)(*this);
   return error;
 }
@@ -299,7 +301,8 @@ void Config::Subscribe(const Rows& rows, Listener listener) {
   subscriptions_.push_back(std::move(subscription));
 }
 
-// Checks that the server could restart with `text` as its file, given the same environment and command line.
+// Checks that the server could restart with `text` as its file, given the same environment and
+// command line.
 Status Config::CheckNextStart(std::string_view text) const {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
                         ReadSources(text, file_, overrides_, variables_));

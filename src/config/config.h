@@ -1,11 +1,13 @@
-// The server's configuration. Each source overrides the earlier ones: the defaults, a file, the environment, the command
-// line, CONFIG SET. A feature gets its options as the struct that its rows describe (option.h):
+// The server's configuration. Each source overrides the earlier ones: the defaults, a file, the
+// environment, the command line, CONFIG SET. A feature gets its options as the struct that its rows
+// describe (option.h):
 //
-//   config->Follow(DefragmenterRows, [&](const auto& options) { defragmenter.SetOptions(options); });
+//   config->Follow(DefragmenterRows, [&](const auto& options) { defragmenter.SetOptions(options);
+//   });
 //
-// CONFIG SET changes all named options or none. It parses and checks the values, makes them visible, and calls the
-// listeners. Changes that go through the Raft log come last, because they cannot be undone. After an error, it restores
-// the old values and calls the same listeners again.
+// CONFIG SET changes all named options or none. It parses and checks the values, makes them
+// visible, and calls the listeners. Changes that go through the Raft log come last, because they
+// cannot be undone. After an error, it restores the old values and calls the same listeners again.
 #pragma once
 
 #include <functional>
@@ -34,13 +36,15 @@ struct SetError {
   std::string ToString() const;
 };
 
-// Thread-safe, except for the methods that register callbacks; call those before threads start. Reads take a lock, so a
-// hot path keeps its own copy. A `name` parameter is the shown name of an option that must exist.
+// Thread-safe, except for the methods that register callbacks; call those before threads start.
+// Reads take a lock, so a hot path keeps its own copy. A `name` parameter is the shown name of an
+// option that must exist.
 class Config {
  public:
   using NameValues = std::span<const std::pair<std::string_view, std::string_view>>;
-  // Runs on the thread that calls Set, with the new values in place. Listeners never run concurrently. An error
-  // refuses the change, and its message goes to the client. A listener may read the configuration but not set it.
+  // Runs on the thread that calls Set, with the new values in place. Listeners never run
+  // concurrently. An error refuses the change, and its message goes to the client. A listener may
+  // read the configuration but not set it.
   using Listener = std::function<Status(const Config&)>;
 
   // Sets every option to its default.
@@ -48,15 +52,16 @@ class Config {
   Config(const Config&) = delete;
   Config& operator=(const Config&) = delete;
 
-  // Returns kConfig with the place of the wrong value and the allowed values, or with the name nearest to an unknown
-  // one. An INI file may set a key once. In Redis's form and on the command line, the last value counts.
+  // Returns kConfig with the place of the wrong value and the allowed values, or with the name
+  // nearest to an unknown one. An INI file may set a key once. In Redis's form and on the command
+  // line, the last value counts.
   static Result<std::unique_ptr<Config>> Load(const std::string& file,
                                               std::span<const Override> overrides);
   static Result<std::unique_ptr<Config>> Load(const CommandLine& line) {
     return Load(line.file, line.overrides);
   }
-  // Works like Load, but takes the text of the file, and reads neither the environment nor the files of secrets.
-  // `path` is for messages and for Rewrite.
+  // Works like Load, but takes the text of the file, and reads neither the environment nor the
+  // files of secrets. `path` is for messages and for Rewrite.
   static Result<std::unique_ptr<Config>> Parse(std::string_view text, const std::string& path,
                                                std::span<const Override> overrides);
 
@@ -73,7 +78,8 @@ class Config {
 
   // Calls `listener` once for each Set that names any of these options.
   void OnChange(std::initializer_list<std::string_view> names, Listener listener);
-  // Calls `apply` with a feature's struct for each Set that names any of its options. `apply` may return a Status.
+  // Calls `apply` with a feature's struct for each Set that names any of its options. `apply` may
+  // return a Status.
   template <typename T, typename Apply>
   void OnChange(RowsOf<T> rows_of, Apply apply) {
     T defaults{};
@@ -95,17 +101,18 @@ class Config {
   // Returns true if the CONFIG SET in progress names this option. Only listeners may call it.
   bool IsBeingSet(std::string_view name) const;
 
-  // Registers the callbacks for the options that are replicated through the Raft log. `in_force` returns the cluster's
-  // current values by name, which Find, List, Set and Rewrite use. Read still returns the values from startup or from
-  // the last Set. Set calls `change` if it names a replicated option.
+  // Registers the callbacks for the options that are replicated through the Raft log. `in_force`
+  // returns the cluster's current values by name, which Find, List, Set and Rewrite use. Read still
+  // returns the values from startup or from the last Set. Set calls `change` if it names a
+  // replicated option.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
   void BindReplicated(InForce in_force, Listener change) {
     in_force_ = std::move(in_force);
     change_replicated_ = std::move(change);
   }
-  // Connects requirepass with the cluster's default user, whose password may be newer than this node's option.
-  // `in_force` returns true if its argument is that user's password; "" means none. Set calls `change` if it names
-  // requirepass.
+  // Connects requirepass with the cluster's default user, whose password may be newer than this
+  // node's option. `in_force` returns true if its argument is that user's password; "" means none.
+  // Set calls `change` if it names requirepass.
   using PasswordInForce = std::function<bool(const std::string& password)>;
   void BindPassword(PasswordInForce in_force, Listener change) {
     password_in_force_ = std::move(in_force);
@@ -115,15 +122,17 @@ class Config {
   using UsersInForce = std::function<std::vector<std::string>()>;
   void SetUsersInForce(UsersInForce users) { users_in_force_ = std::move(users); }
 
-  // Returns the value that CONFIG GET shows, for any spelling of a name, or nullopt for an unknown name.
+  // Returns the value that CONFIG GET shows, for any spelling of a name, or nullopt for an unknown
+  // name.
   std::optional<std::string> Find(std::string_view spelling) const;
   // Returns the names and values of all options and aliases, as CONFIG GET shows them.
   std::vector<std::pair<std::string, std::string>> List() const;
-  // Implements CONFIG SET. An immutable option may only be set to its current value. A thread that may not block gets
-  // an error while another Set or a Rewrite runs.
+  // Implements CONFIG SET. An immutable option may only be set to its current value. A thread that
+  // may not block gets an error while another Set or a Rewrite runs.
   std::optional<SetError> Set(NameValues pairs, MayBlock may_block = MayBlock::kYes);
-  // Implements CONFIG REWRITE (rewrite.h), and replaces the file atomically and durably. Skips options that came from
-  // the environment or from the file of a secret. Returns kNotFound if the server has no file.
+  // Implements CONFIG REWRITE (rewrite.h), and replaces the file atomically and durably. Skips
+  // options that came from the environment or from the file of a secret. Returns kNotFound if the
+  // server has no file.
   Status Rewrite();
 
   const std::string& file() const { return file_; }  // An absolute path, or empty.
@@ -157,9 +166,11 @@ class Config {
   // Calls the listeners of being_set_ until one refuses, and appends each to `called`.
   std::optional<SetError> Notify(NameValues pairs, std::vector<const Listener*>* called)
       KIWI_REQUIRES(set_mu_);
-  // Applies the parts of a Set that go through the Raft log: the replicated options and requirepass.
+  // Applies the parts of a Set that go through the Raft log: the replicated options and
+  // requirepass.
   std::optional<SetError> Commit(NameValues pairs) const;
-  // Implements Where. If `option` has its default and `with` is not empty, reports where the option `with` was set.
+  // Implements Where. If `option` has its default and `with` is not empty, reports where the option
+  // `with` was set.
   std::string WhereLocked(size_t option, std::string_view with = {}) const KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;  // Never held while a listener runs.

@@ -77,8 +77,8 @@ char* NextLine(char* out, int size, void* stream) {
   return out;
 }
 
-// Returns the value in an INI line. The value that inih reports is unusable, because inih truncates long lines and does
-// not recognize quotes or # comments.
+// Returns the value in an INI line. The value that inih reports is unusable, because inih truncates
+// long lines and does not recognize quotes or # comments.
 std::string_view ValueIn(std::string_view line, std::string_view key, bool continues) {
   line.remove_suffix(IniComment(line, key).size());
   if (!continues) line.remove_prefix(std::min(line.find_first_of("=:") + 1, line.size()));
@@ -136,8 +136,8 @@ std::string_view IniComment(std::string_view line, std::string_view key) {
     if (i == 0 || !IsSpace(line[i - 1]) || (line[i] != ';' && line[i] != '#')) continue;
     const size_t end = line.find_last_not_of(" \t", i - 1) + 1;
     const bool begins_word = line[i] == '#' && i + 1 < line.size() && !IsSpace(line[i + 1]);
-    // "#word" is not a comment at the start of a value, where it may be a password, or in a `user` line, where it is a
-    // password hash.
+    // "#word" is not a comment at the start of a value, where it may be a password, or in a `user`
+    // line, where it is a password hash.
     const bool first = end > 0 && line.find_first_of("=:") == end - 1;
     if (!begins_word || !(first || AsciiLower(key) == "user")) return line.substr(end);
   }

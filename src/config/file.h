@@ -1,8 +1,10 @@
 // Reads configuration files, and splits their text into entries. A file has one of two forms:
 //
-// - INI: [sections] with `key = value` lines. An indented line continues the value above it. ; and # begin a comment,
+// - INI: [sections] with `key = value` lines. An indented line continues the value above it. ; and
+// # begin a comment,
 //   at the start of a line or after a blank.
-// - Redis's form: each line is a directive, which is a name and its arguments, or a comment that begins with #.
+// - Redis's form: each line is a directive, which is a name and its arguments, or a comment that
+// begins with #.
 #pragma once
 
 #include <string>
@@ -31,7 +33,8 @@ struct Directive {
 
 // Returns the whole file. Returns kConfig if it cannot be read or exceeds kMaxFileBytes.
 Result<std::string> ReadConfigFile(const std::string& path);
-// Returns kConfig for a pipe, a socket or a terminal, which a server could not read again when it restarts itself.
+// Returns kConfig for a pipe, a socket or a terminal, which a server could not read again when it
+// restarts itself.
 Status CheckRereadable(const std::string& path);
 
 // Returns true for Redis's form and false for INI, judging by the first line that is not a comment.
@@ -41,7 +44,8 @@ bool IsRedisConf(std::string_view text);
 Result<std::vector<Directive>> ParseRedisConf(std::string_view text);
 Result<std::vector<IniEntry>> ParseIni(std::string_view text);
 
-// Returns the comment at the end of an INI line with this key, including the blanks before it. May be empty.
+// Returns the comment at the end of an INI line with this key, including the blanks before it. May
+// be empty.
 std::string_view IniComment(std::string_view line, std::string_view key);
 
 }  // namespace kiwi::config

@@ -28,7 +28,8 @@ std::string DidYouMean(const std::string& nearest) {
 }
 
 Status UnknownKey(const std::string& where, IniEntry entry) {
-  // Quote only the key's first word: if the line was meant for a redis.conf, the rest may be a password.
+  // Quote only the key's first word: if the line was meant for a redis.conf, the rest may be a
+  // password.
   entry.key.resize(std::min(entry.key.find_first_of(" \t"), entry.key.size()));
   if (entry.section.empty()) {
     return Refusal(fmt::format("{}: {} is not in a [section]", where, entry.key));
@@ -79,11 +80,13 @@ std::string FirstWord(const std::string& line) {
   return SplitArgs(line, &words) && !words.empty() ? words.front() : line;
 }
 
-// Returns the paths in alphabetical order. A pattern may match nothing, but a plain path must exist.
+// Returns the paths in alphabetical order. A pattern may match nothing, but a plain path must
+// exist.
 Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   if (pattern.find_first_of("*?[") == std::string::npos) return std::vector<std::string>{pattern};
   glob_t found{};
-  // Only a missing folder is skipped. An unreadable one is an error, because a file in it may set a password.
+  // Only a missing folder is skipped. An unreadable one is an error, because a file in it may set a
+  // password.
   const auto is_fatal = [](const char*, int error) {
     return error == ENOENT || error == ENOTDIR ? 0 : 1;
   };
@@ -96,8 +99,9 @@ Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
 
 constexpr std::string_view kVariablePrefix = "KIWI_";
 
-// Returns true for a variable that Kubernetes sets to the address of a service. For a service named kiwi, each pod of
-// the namespace gets KIWI_PORT=tcp://10.0.0.1:6379, which must not be read as the option `port`.
+// Returns true for a variable that Kubernetes sets to the address of a service. For a service named
+// kiwi, each pod of the namespace gets KIWI_PORT=tcp://10.0.0.1:6379, which must not be read as the
+// option `port`.
 bool IsServiceLink(std::string_view name, std::string_view text) {
   if (!name.ends_with("_PORT")) return false;
   return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
@@ -124,15 +128,16 @@ std::map<std::string, std::string> PrefixedVariables() {
   return found;
 }
 
-// Returns the option that an unknown variable may be a misspelling of, if any. Other programs use the prefix too.
+// Returns the option that an unknown variable may be a misspelling of, if any. Other programs use
+// the prefix too.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
   if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
   std::ranges::replace(words, '_', '-');
-  // Recognize a name such as KIWI_NETWORK_PORT. A flag may add the section to a Redis option's name, but a variable may
-  // not.
+  // Recognize a name such as KIWI_NETWORK_PORT. A flag may add the section to a Redis option's
+  // name, but a variable may not.
   if (const size_t dash = words.find('-'); dash != std::string::npos) {
     if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
   }
@@ -145,7 +150,8 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
 Environment ReadEnvironment() {
   Environment environment;
   std::map<std::string, std::string> unclaimed = PrefixedVariables();
-  // If two options map to one variable, the first gets it, so log.format wins over Valkey's log-format.
+  // If two options map to one variable, the first gets it, so log.format wins over Valkey's
+  // log-format.
   for (size_t option = 0; option < Options().size() && !unclaimed.empty(); ++option) {
     const auto found = unclaimed.extract(VariableName(option));
     if (found.empty()) continue;
@@ -199,7 +205,8 @@ Status Loader::ReadIni(std::string_view text, const std::string& path) {
     seen[*option] = true;
     auto value = ParseValueText(row, entry.value, /*verbatim=*/false, values_[*option]);
     if (!value.ok()) {
-      // Also hide multi-line values: a secret on a line that was indented by mistake joins the value above it.
+      // Also hide multi-line values: a secret on a line that was indented by mistake joins the
+      // value above it.
       const bool hidden = row.Has(kSecret) || entry.last_line != entry.line;
       return Refusal(fmt::format("{}: [{}] {} = {}: {}", where, entry.section, entry.key,
                                  hidden ? kHidden : entry.value, WhyWrong(row, value.status())));
@@ -222,7 +229,8 @@ Status Loader::ReadDirective(const Directive& directive, const std::string& path
   const auto option = FindOption(directive.name);
   if (!option) return refuse(WhyUnknown(directive.name));
   const OptionSpec& row = Options()[*option];
-  // A bare `requirepass`, as a broken template leaves it, must not start a server without a password.
+  // A bare `requirepass`, as a broken template leaves it, must not start a server without a
+  // password.
   if (words.empty() && *option != IndexOf("save")) return refuse("wrong number of arguments");
   auto value = ParseValueText(row, directive.arguments, /*verbatim=*/false, values_[*option]);
   if (!value.ok()) return refuse(WhyWrong(row, value.status()));
@@ -314,8 +322,9 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
   places_[option] = std::move(place);
 }
 
-// Returns `users` without the lines in which other sources define the same user as the last line, which `source` has
-// just added. Such duplicates occur because CONFIG REWRITE copies the users of all sources into the main file.
+// Returns `users` without the lines in which other sources define the same user as the last line,
+// which `source` has just added. Such duplicates occur because CONFIG REWRITE copies the users of
+// all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());
   user_sources_.push_back(source);

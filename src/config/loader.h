@@ -1,4 +1,5 @@
-// Collects the values with which a server starts, from the defaults, the files, the environment and the command line.
+// Collects the values with which a server starts, from the defaults, the files, the environment and
+// the command line.
 #pragma once
 
 #include <span>
@@ -28,8 +29,8 @@ struct Environment {
   std::vector<std::string> warnings;  // Log lines about variables that look misspelled.
 };
 
-// Reads the environment of this process, and hides its secrets from the process list. Skips empty variables, and those
-// that Kubernetes adds for services. Call it before threads start.
+// Reads the environment of this process, and hides its secrets from the process list. Skips empty
+// variables, and those that Kubernetes adds for services. Call it before threads start.
 Environment ReadEnvironment();
 
 // Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
@@ -49,7 +50,8 @@ class Loader {
   // Returns the values by index into Options(). If a file in Redis's form was read, kPath options
   // start from `dir`, because Redis makes that its working directory.
   std::vector<Value> Values() const;
-  // Returns the folder that relative kPath options start from, or an empty string for the process's working directory.
+  // Returns the folder that relative kPath options start from, or an empty string for the process's
+  // working directory.
   std::string WorkingDirectory() const;
   // Returns where each option was set last, or an empty string if it has its default.
   const std::vector<std::string>& places() const { return places_; }
@@ -65,8 +67,8 @@ class Loader {
   Status ReadVariable(size_t option, const std::string& text);
   Status Include(std::span<const std::string> arguments, const std::string& where);
   Status IncludeFile(const std::string& path);
-  // Sets the option's value. `source` names the file, variable or command line that gave the value, and `place` is its
-  // location for messages.
+  // Sets the option's value. `source` names the file, variable or command line that gave the value,
+  // and `place` is its location for messages.
   void Store(size_t option, Value value, const std::string& source, std::string place);
   Value WithoutOverriddenUser(const Value& users, const std::string& source);
 

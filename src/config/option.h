@@ -1,13 +1,14 @@
-// Declares options. A feature lists its options in a function that takes its options struct and returns one row for
-// each field:
+// Declares options. A feature lists its options in a function that takes its options struct and
+// returns one row for each field:
 //
 //   config::Rows FeedRows(FeedOptions& o) {
 //     using namespace config;
-//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis | kMutable, "Help.")};
+//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis |
+//     kMutable, "Help.")};
 //   }
 //
-// The files, the environment, the command line, CONFIG and the reference all follow from the rows. This header needs
-// no library, so any folder may include it.
+// The files, the environment, the command line, CONFIG and the reference all follow from the rows.
+// This header needs no library, so any folder may include it.
 #pragma once
 
 #include <cstdint>
@@ -41,8 +42,8 @@ enum OptionFlag : uint16_t {
   kMutable = 1,  // CONFIG SET may change the option.
   kRedis = 2,    // Redis has the option, so its name is shown without the section.
   kBasic = 4,    // Most operators need the option, so the reference shows it first.
-  // Messages, the process list, SLOWLOG and CONFIG GET hide the value. The table adds an option NAME-file, which reads
-  // it from a file.
+  // Messages, the process list, SLOWLOG and CONFIG GET hide the value. The table adds an option
+  // NAME-file, which reads it from a file.
   kSecret = 8,
   kShown = 16,        // CONFIG GET shows this secret, because Redis does.
   kPath = 32,         // In a redis.conf, a relative path starts from `dir`.
@@ -57,11 +58,12 @@ inline constexpr int64_t kUint32Max = std::numeric_limits<uint32_t>::max();
 inline constexpr int64_t kKiB = 1024;
 inline constexpr int64_t kMiB = 1024 * kKiB;
 
-// Pass this as a row's default to take the default from the field's initializer. Useful for structs that are also used
-// without a Config.
+// Pass this as a row's default to take the default from the field's initializer. Useful for structs
+// that are also used without a Config.
 inline constexpr std::string_view kFromField = "<field>";
 
-// The classes of notify-keyspace-events, in the order in which Redis shows them. A stands for the first ten.
+// The classes of notify-keyspace-events, in the order in which Redis shows them. A stands for the
+// first ten.
 inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 
 // The client-output-buffer-limit of one class of clients. 0 means no limit.
@@ -85,8 +87,9 @@ struct Value {
   OutputLimits limits = {};             // For kOutputLimits.
 };
 
-// Points to the variable that an option sets. A number, a bool or an enum gets Value::number, so the choices of an
-// enum must be in the order of its constants. An option without a field is read by name.
+// Points to the variable that an option sets. A number, a bool or an enum gets Value::number, so
+// the choices of an enum must be in the order of its constants. An option without a field is read
+// by name.
 struct Field {
   constexpr Field() = default;
   template <typename T>

@@ -1,6 +1,7 @@
-// The options of Redis (up to 8.8) and Valkey (up to 9.1) that no feature of Kiwi implements. Their values are checked
-// and kept, because files and tools name them. Only tuning may be ignored: a value that asks for behaviour which Kiwi
-// lacks is refused. tests/unit/config/redis_options_test.cc walks the lists of both servers.
+// The options of Redis (up to 8.8) and Valkey (up to 9.1) that no feature of Kiwi implements. Their
+// values are checked and kept, because files and tools name them. Only tuning may be ignored: a
+// value that asks for behaviour which Kiwi lacks is refused.
+// tests/unit/config/redis_options_test.cc walks the lists of both servers.
 #include "config/table.h"
 
 namespace kiwi::config {
@@ -23,7 +24,8 @@ constexpr OptionSpec Integers(std::string_view name, Field field, std::string_vi
 }
 
 constexpr OptionSpec kUnimplemented[] = {
-    // These rows allow only values that match Kiwi's behaviour. The value of replicaof is checked in FindConflict.
+    // These rows allow only values that match Kiwi's behaviour. The value of replicaof is checked
+    // in FindConflict.
     Enum("compat.bind-source-addr", {}, "", "|", kMutable | kRestricted,
          "The routing table chooses the address of outgoing connections; set it there."),
     Enum("compat.cluster-allow-reads-when-down", {}, "no", "no", kMutable | kRestricted,
@@ -74,7 +76,8 @@ constexpr OptionSpec kUnimplemented[] = {
     Enum("compat.syslog-enabled", {}, "no", "no", kRestricted,
          "Use logfile, or let systemd or the container runtime collect the standard error."),
 
-    // These options choose how safe or strict Redis is. Kiwi has one behaviour, which the help states.
+    // These options choose how safe or strict Redis is. Kiwi has one behaviour, which the help
+    // states.
     Bytes("compat.aof-load-corrupt-tail-max-size", {}, "0", 0, kUnbounded, kMutable, kNoAof),
     Bool("compat.aof-load-truncated", {}, "yes", kMutable, kNoAof),
     Enum("compat.appendfsync", {}, "everysec", "everysec|always|no", kMutable,

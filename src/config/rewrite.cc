@@ -20,8 +20,8 @@ std::vector<std::string> Lines(std::string_view text) {
   return lines;
 }
 
-// A rewrite leaves rename-command alone. It never changes at run time, and a rename that is both in the file and on the
-// command line would stop the next start.
+// A rewrite leaves rename-command alone. It never changes at run time, and a rename that is both in
+// the file and on the command line would stop the next start.
 bool IsRewritten(size_t option) { return option != IndexOf("rename-command"); }
 
 // The longest INI line to write. A longer list continues on indented lines.

@@ -44,7 +44,8 @@ Status CheckRange(const OptionSpec& row, int64_t number) {
   return Bad(fmt::format("argument must be between {} and {} inclusive", row.min, row.max));
 }
 
-// The longest argument that a client may send before it has logged in, and so the longest usable password.
+// The longest argument that a client may send before it has logged in, and so the longest usable
+// password.
 constexpr size_t kMaxStringBytes = 16384;
 
 Result<Value> ParseInt(const OptionSpec& row, const std::string& word) {
@@ -544,7 +545,8 @@ bool TakesSeveralWords(const OptionSpec& row) {
   return std::ranges::count(kTypes, row.type) != 0;
 }
 
-// A kLines secret (`user`) gets no NAME-file option, because aclfile already reads users from a file.
+// A kLines secret (`user`) gets no NAME-file option, because aclfile already reads users from a
+// file.
 bool HasFileOption(const OptionSpec& row) {
   return row.Has(kSecret) && !row.Has(kNoEffect) && row.type != OptionType::kLines;
 }
@@ -615,8 +617,8 @@ Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool 
     return Bad("unbalanced quotes");
   }
   if (!TakesSeveralWords(row) && words.empty()) words.emplace_back();
-  // ParseArguments would split a lone quoted word at its blanks. Bypass it for Kiwi's own list options, where a word
-  // such as a password may contain blanks.
+  // ParseArguments would split a lone quoted word at its blanks. Bypass it for Kiwi's own list
+  // options, where a word such as a password may contain blanks.
   if (verbatim || (TakesSeveralWords(row) && !row.Has(kRedis)))
     return ParseValue(row, words, current);
   return ParseArguments(row, words, current);

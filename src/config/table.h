@@ -1,8 +1,9 @@
-// The table of all options, and the conversion of their values from and to text. The table is built at its first use
-// and never changes, so all functions are thread-safe. An option is identified by its index in Options().
+// The table of all options, and the conversion of their values from and to text. The table is built
+// at its first use and never changes, so all functions are thread-safe. An option is identified by
+// its index in Options().
 //
-// Redis's options are shown without their section ("port"), and Kiwi's own with it ("raft.fsync"). Either may be
-// written either way unless that is ambiguous: "fsync" and "network.port" work too.
+// Redis's options are shown without their section ("port"), and Kiwi's own with it ("raft.fsync").
+// Either may be written either way unless that is ambiguous: "fsync" and "network.port" work too.
 #pragma once
 
 #include <cstddef>
@@ -30,7 +31,8 @@ class TableBuilder {
     AddRows(rows_of(defaults));
   }
   void AddRows(const Rows& rows);
-  // Groups the rows by section, in the order of first appearance. The builder must outlive the result.
+  // Groups the rows by section, in the order of first appearance. The builder must outlive the
+  // result.
   Rows Build() const;
 
  private:
@@ -58,7 +60,8 @@ std::span<const Value> DefaultValues();
 
 // Returns the index of an option that must exist, given its shown or its full name.
 size_t IndexOf(std::string_view name);
-// Returns the index of the option with this name or alias, in any letter case, or nullopt if there is none.
+// Returns the index of the option with this name or alias, in any letter case, or nullopt if there
+// is none.
 std::optional<size_t> FindOption(std::string_view name);
 // Looks up a key of an INI file.
 std::optional<size_t> FindOption(std::string_view section, std::string_view name);
@@ -89,19 +92,22 @@ T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
 // Returns the first conflict between the values.
 std::optional<Conflict> FindConflict(std::span<const Value> values);
 
-// The parsers return kInvalidArgument, with Redis's message for CONFIG SET. `current` supplies the parts that the input
-// leaves out: earlier lines, and the other classes of output limits.
+// The parsers return kInvalidArgument, with Redis's message for CONFIG SET. `current` supplies the
+// parts that the input leaves out: earlier lines, and the other classes of output limits.
 
-// With `verbatim`, a single value is taken as it is, as in CONFIG SET. Otherwise it is unquoted, as in a file.
+// With `verbatim`, a single value is taken as it is, as in CONFIG SET. Otherwise it is unquoted, as
+// in a file.
 Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current);
-// Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false mean yes and no.
+// Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false
+// mean yes and no.
 Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string> words,
                              const Value& current);
-// Returns the option's Value whose `number` field equals `number`, or an error if the option does not allow it.
+// Returns the option's Value whose `number` field equals `number`, or an error if the option does
+// not allow it.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
-// Parses a secret's file or variable. Quotes have no special meaning. A single value loses its final line breaks, and
-// white space separates several values. Errors never quote `text`.
+// Parses a secret's file or variable. Quotes have no special meaning. A single value loses its
+// final line breaks, and white space separates several values. Errors never quote `text`.
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
 // Returns the value of a kLines option.

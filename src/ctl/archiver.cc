@@ -41,16 +41,18 @@ class ArchiveSource {
   ArchiveSource(const ClusterClientOptions& options, Clock* clock)
       : given_(options), known_(options), clock_(clock) {}
 
-  // Returns the client options, extended by the addresses of all members that the last leader has listed.
+  // Returns the client options, extended by the addresses of all members that the last leader has
+  // listed.
   const ClusterClientOptions& cluster() const { return known_; }
   bool connected() const { return leader_ != nullptr; }
   void Disconnect() { leader_.reset(); }
   // Finds the leader, and returns its RAFT.STATUS.
   Result<Value> Connect();
 
-  // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has the entries.
-  // Requires connected(), and disconnects after an error or a change of leader. Returns kMismatch if the archive is
-  // not from the cluster's log history, and kInvalidArgument if the cluster refuses the command.
+  // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has
+  // the entries. Requires connected(), and disconnects after an error or a change of leader.
+  // Returns kMismatch if the archive is not from the cluster's log history, and kInvalidArgument if
+  // the cluster refuses the command.
   Result<Value> Fetch(uint64_t generation, uint64_t index);
 
  private:
@@ -83,7 +85,8 @@ Result<Value> ArchiveSource::Connect() {
   }
   leader_ = std::move(leader);
   known_ = given_;
-  // Ignore the address that a single node announces: from this machine it may lead to another server.
+  // Ignore the address that a single node announces: from this machine it may lead to another
+  // server.
   if (status["members"].items.size() > 1) AddMemberAddresses(status, &known_.nodes);
   return status;
 }
@@ -94,8 +97,8 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   Result<Value> reply = AskArchiveSource(*leader_, command);
   if (!reply.ok() || (*reply)["leads"].number() == 0) leader_.reset();
   if (!reply.ok() || (*reply)["compacted"].number() == 0) return reply;
-  // The leader no longer has the entries, but another member may: the leader may have caught up by a snapshot, or have
-  // compacted its log earlier.
+  // The leader no longer has the entries, but another member may: the leader may have caught up by
+  // a snapshot, or have compacted its log earlier.
   for (const Address& node : known_.nodes) {
     const auto member = Client::Connect(node, known_.connect, kMemberConnectMs);
     if (!member.ok()) continue;
@@ -106,9 +109,10 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   return reply;
 }
 
-// Tells all members the last index that the archive has. Each member keeps the later entries, in case it becomes the
-// leader, and exports the lag. A separate thread sends the marks, so that a dead member does not delay the archiver.
-// The destructor makes one last attempt to send the newest mark. Thread-safe.
+// Tells all members the last index that the archive has. Each member keeps the later entries, in
+// case it becomes the leader, and exports the lag. A separate thread sends the marks, so that a
+// dead member does not delay the archiver. The destructor makes one last attempt to send the newest
+// mark. Thread-safe.
 class ArchiveMarker {
  public:
   struct Mark {
@@ -174,7 +178,8 @@ void ArchiveMarker::Run() {
   }
 }
 
-// Sends the mark to one member. Failures are ignored, because the member's growing archive lag reveals them.
+// Sends the mark to one member. Failures are ignored, because the member's growing archive lag
+// reveals them.
 void ArchiveMarker::Send(const Address& node, const Mark& mark) {
   Link& link = links_[node.ToString()];
   const int64_t now_ns = clock_->MonotonicNs();
@@ -208,8 +213,9 @@ Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64
   return backup;
 }
 
-// Returns the time from which the archive must stay restorable. It walks back through the backups until their intervals
-// add up to the retention. Each interval is capped, so that a jump of the clock cannot expire good backups.
+// Returns the time from which the archive must stay restorable. It walks back through the backups
+// until their intervals add up to the retention. Each interval is capped, so that a jump of the
+// clock cannot expire good backups.
 int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const ArchiverOptions& options,
                         int64_t now_ms) {
   int64_t left_ms = options.retain_s * 1000;
@@ -225,7 +231,8 @@ int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const Archiv
   return since_ms;
 }
 
-// The archiver's main loop. It keeps fetching entries during a backup, so that a long backup does not cause a gap.
+// The archiver's main loop. It keeps fetching entries during a backup, so that a long backup does
+// not cause a gap.
 class Archiver {
  public:
   Archiver(const ArchiverOptions& options, backup::Writer* writer, Clock* clock)
@@ -242,7 +249,8 @@ class Archiver {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
-      // Do not finish before stamp_ has arrived from the leader, because BackupDue needs it to decide.
+      // Do not finish before stamp_ has arrived from the leader, because BackupDue needs it to
+      // decide.
       if (options_.once && source_.connected() && !stamp_.empty() &&
           manifest_.last_index >= once_goal_ && !backup_.valid()) {
         Print(fmt::format("archived index={}\n", manifest_.last_index),
@@ -255,7 +263,8 @@ class Archiver {
   }
 
  private:
-  // Fetches the next frame of log entries and appends it to the archive. Returns true if more committed entries remain.
+  // Fetches the next frame of log entries and appends it to the archive. Returns true if more
+  // committed entries remain.
   Result<bool> Poll() {
     if (!source_.connected()) {
       const Result<Value> status = source_.Connect();
@@ -302,7 +311,8 @@ class Archiver {
       KIWI_RETURN_IF_ERROR(writer_.Follow(group));
       stamp_.clear();
       retry_ns_ = 0;
-      // Start one entry early: the stored entry lets later fetches verify that the log history is unchanged.
+      // Start one entry early: the stored entry lets later fetches verify that the log history is
+      // unchanged.
       writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
     PrintEvent(
@@ -313,8 +323,8 @@ class Archiver {
     return {};
   }
 
-  // Returns false to retry later, or the error if it is permanent. A refused command counts as permanent only before
-  // the first successful fetch.
+  // Returns false to retry later, or the error if it is permanent. A refused command counts as
+  // permanent only before the first successful fetch.
   Result<bool> RetryOrFail(const Status& error) {
     const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
     if (options_.once || refused || error.code() == StatusCode::kMismatch) return error;
@@ -328,8 +338,8 @@ class Archiver {
     if (backup_.valid() || stamp_.empty() || clock_->MonotonicNs() < retry_ns_) return false;
     if (!manifest_.Restorable()) return true;
     if (options_.once && took_backup_) return false;
-    // The stamp changes with an upgrade or a key rotation. Take a new backup then, so that a restore needs neither the
-    // old build nor the old key.
+    // The stamp changes with an upgrade or a key rotation. Take a new backup then, so that a
+    // restore needs neither the old build nor the old key.
     const backup::Backup& last = manifest_.backups.back();
     return last.stamp != stamp_ ||
            std::abs(clock_->WallMs() - last.unix_ms) >= options_.backup_every_s * 1000;

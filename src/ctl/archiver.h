@@ -1,4 +1,5 @@
-// `kiwi-ctl archive` keeps the backups and committed entries of a cluster in a directory (docs/guides/restore.md).
+// `kiwi-ctl archive` keeps the backups and committed entries of a cluster in a directory
+// (docs/guides/restore.md).
 #pragma once
 
 #include <cstdint>
@@ -21,8 +22,8 @@ struct ArchiverOptions {
   bool once = false;  // Catch up, take a backup if one is due, and return.
 };
 
-// Prints its progress. Unless `once` is set, it retries after all failures of nodes and networks, and returns only for
-// an error that needs an operator. The process may be killed at any moment.
+// Prints its progress. Unless `once` is set, it retries after all failures of nodes and networks,
+// and returns only for an error that needs an operator. The process may be killed at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

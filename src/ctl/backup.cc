@@ -1,6 +1,7 @@
-// Shards write their checkpoints at slightly different moments, so a slot that moved in between could be missing from
-// every file. To prevent that, all migrations are held until each shard has its checkpoint. The hold is only a lease,
-// so the result is verified as well: the files together must have the newest copy of every slot.
+// Shards write their checkpoints at slightly different moments, so a slot that moved in between
+// could be missing from every file. To prevent that, all migrations are held until each shard has
+// its checkpoint. The hold is only a lease, so the result is verified as well: the files together
+// must have the newest copy of every slot.
 #include "ctl/backup.h"
 
 #include <spdlog/fmt/fmt.h>
@@ -38,17 +39,19 @@ namespace kiwi::ctl {
 
 namespace {
 
-// Returns the error for an interrupted backup. It is never kUnknownOutcome, because a backup changes nothing on the server.
+// Returns the error for an interrupted backup. It is never kUnknownOutcome, because a backup
+// changes nothing on the server.
 Status Incomplete(const Status& why) {
   return {StatusCode::kNetwork,
           "the backup is not complete, and no file was left: " + std::string(why.message())};
 }
 
-// Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error rejects the file.
+// Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error
+// rejects the file.
 using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
-// Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece, and the others are
-// fetched from `client`, which may be null if `reply` is an error.
+// Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece, and
+// the others are fetched from `client`, which may be null if `reply` is an error.
 Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
                                   const BackupKeys& keys, const BackupCheck& check) {
   uint64_t bytes = 0;
@@ -71,7 +74,8 @@ Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::
                        .bytes = bytes};
 }
 
-// Fetches a backup from the first node that answers. Calls `on_begun` once that node has written its checkpoint.
+// Fetches a backup from the first node that answers. Calls `on_begun` once that node has written
+// its checkpoint.
 Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& path, bool stale,
                                    const BackupKeys& keys, const BackupCheck& check,
                                    const std::function<Status()>& on_begun = nullptr) {
@@ -123,8 +127,8 @@ Result<shards::ShardState> DumpShard(const ClusterClientOptions& options,
   return std::move(dump->state);
 }
 
-// Returns `after` with only the slots that the shard also owned in `before`, at the same epoch. Any checkpoint taken
-// between the two states contains these slots.
+// Returns `after` with only the slots that the shard also owned in `before`, at the same epoch. Any
+// checkpoint taken between the two states contains these slots.
 shards::ShardState HeldThroughout(const shards::ShardState& before, shards::ShardState after) {
   shards::SlotSet unchanged;
   for (const shards::SlotMap::Run& run : after.directory.slots.runs()) {
@@ -139,14 +143,16 @@ shards::ShardState HeldThroughout(const shards::ShardState& before, shards::Shar
   return after;
 }
 
-// Fetches one shard's backup into `path`. Calls `on_begun` once later migrations cannot affect the result.
+// Fetches one shard's backup into `path`. Calls `on_begun` once later migrations cannot affect the
+// result.
 Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_id,
                                const ClusterClientOptions& options, const std::string& path,
                                const BackupKeys& keys, Clock* clock, FunctionRef<void()> on_begun) {
   const ClusterClientOptions access = OptionsFor(wanted, options);
   KIWI_ASSIGN_OR_RETURN(const shards::ShardState before, DumpShard(access, cluster_id, clock));
   shards::ShardState inside;
-  // Without the key of an encrypted file, its slots can only be estimated from the states before and after.
+  // Without the key of an encrypted file, its slots can only be estimated from the states before
+  // and after.
   const auto estimate = [&]() -> Status {
     KIWI_ASSIGN_OR_RETURN(const shards::ShardState after, DumpShard(access, cluster_id, clock));
     inside = HeldThroughout(before, after);
@@ -181,8 +187,9 @@ bool HasAllShards(const std::vector<shards::ShardState>& states) {
   });
 }
 
-// Stops slots from changing owners, with SHARD HOLD. Migrations keep copying meanwhile. One thread per shard renews the
-// hold at its leader. The hold expires within seconds if this process dies, and lapses briefly after an election.
+// Stops slots from changing owners, with SHARD HOLD. Migrations keep copying meanwhile. One thread
+// per shard renews the hold at its leader. The hold expires within seconds if this process dies,
+// and lapses briefly after an election.
 class MigrationHold {
  public:
   explicit MigrationHold(Clock* clock);
@@ -231,7 +238,8 @@ Status MigrationHold::Acquire(const Topology& topology, const ClusterClientOptio
     threads_.push_back(std::async(std::launch::async, std::move(hold)));
   }
   for (size_t i = 0; i < results.size(); ++i) {
-    // Ignore kBusy (a stuck handover): the backup may still be complete, and is verified afterwards.
+    // Ignore kBusy (a stuck handover): the backup may still be complete, and is verified
+    // afterwards.
     if (const Status status = results[i].get(); status.code() != StatusCode::kBusy)
       KIWI_RETURN_IF_ERROR(status.WithContext(topology.shards[i].Label()));
   }
@@ -269,7 +277,8 @@ class FolderFetcher {
                 Clock* clock)
       : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
 
-  // Fetches all shards until the files cover all slots. Only a new shard or an election forces another round.
+  // Fetches all shards until the files cover all slots. Only a new shard or an election forces
+  // another round.
   Status Run() {
     constexpr int kRoundsMax = 8;
     for (int round = 0; round < kRoundsMax; ++round) {
@@ -359,7 +368,8 @@ Result<CheckpointReport> CheckListedShard(const std::string& folder, const std::
   return report;
 }
 
-// Returns true if `path` is safe to clear: it is not a symbolic link, and holds only files that a backup writes.
+// Returns true if `path` is safe to clear: it is not a symbolic link, and holds only files that a
+// backup writes.
 bool MayBeUnfinishedBackup(const std::string& path) {
   const std::string unlinked =
       storage::CanonicalPath(storage::ParentPath(path)) + "/" + storage::FileName(path);
@@ -410,7 +420,8 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     if (topology.ok() && topology->sharded())
       return FetchBackupFolder(cluster, options.path, options.keys, clock);
     if (!topology.ok()) why = topology.status();
-    // Go on if SHARD STATUS is refused: backing up an unsharded cluster must not require that permission.
+    // Go on if SHARD STATUS is refused: backing up an unsharded cluster must not require that
+    // permission.
     if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return why;
   }
   // Take the shard number from the node's reply, because an encrypted file may be unreadable here.

@@ -1,5 +1,6 @@
-// `kiwi-ctl backup` saves a cluster into a file, or a sharded one into a folder (docs/formats.md, "Backups of shards").
-// A backup appears under its name only when it is complete, and never replaces another.
+// `kiwi-ctl backup` saves a cluster into a file, or a sharded one into a folder (docs/formats.md,
+// "Backups of shards"). A backup appears under its name only when it is complete, and never
+// replaces another.
 #pragma once
 
 #include <cstdint>
@@ -35,7 +36,8 @@ struct BackupSummary {
 Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys);
 
 bool IsBackupFolder(const std::string& path);
-// Fails unless all files load, match the manifest, and together cover all slots. Prints a line for each shard.
+// Fails unless all files load, match the manifest, and together cover all slots. Prints a line for
+// each shard.
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys);
 
 }  // namespace kiwi::ctl

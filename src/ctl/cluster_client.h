@@ -15,8 +15,8 @@ namespace kiwi::ctl {
 
 // --- credentials ---
 
-// Returns the first that is set of `given`, the content of `file`, KIWI_CTL_PASSWORD and REDISCLI_AUTH. Fails if the
-// file cannot be read or is empty.
+// Returns the first that is set of `given`, the content of `file`, KIWI_CTL_PASSWORD and
+// REDISCLI_AUTH. Fails if the file cannot be read or is empty.
 Result<std::string> FindPassword(const std::string& given, const std::string& file);
 
 // The values of --cacert, --cert, --key, --sni and --insecure.
@@ -55,12 +55,14 @@ struct ClusterClientOptions {
   std::vector<std::string> login_flags;  // The flags that set `connect`, except --password.
 };
 
-// Returns the start of a command line that reaches `nodes` as this run does, for advice that can be pasted.
+// Returns the start of a command line that reaches `nodes` as this run does, for advice that can be
+// pasted.
 std::string CtlCommand(const ClusterClientOptions& options, const std::vector<Address>& nodes);
 // Returns a name such as "cluster 17 at 10.0.0.1:6379" from a reply to RAFT.STATUS.
 std::string NameCluster(const Value& status);
 
-// Turns an error reply into kUnknownOutcome if the command may have taken effect, and otherwise into kInvalidArgument.
+// Turns an error reply into kUnknownOutcome if the command may have taken effect, and otherwise
+// into kInvalidArgument.
 Status ErrorOf(const Value& reply);
 // Sends one command over a new connection. An error reply is returned as a value.
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
@@ -68,24 +70,26 @@ Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect
 // Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
-// Sends commands to a cluster, and retries with a growing pause until the timeout. A refused login ends the attempts at
-// once. Not thread-safe.
+// Sends commands to a cluster, and retries with a growing pause until the timeout. A refused login
+// ends the attempts at once. Not thread-safe.
 class ClusterClient {
  public:
   ClusterClient(const ClusterClientOptions& options, Clock* clock)
       : options_(options), clock_(clock) {}
 
-  // Binds later calls to the subject of a plan: the cluster and shard of this RAFT.STATUS or, if SendToAny has fetched
-  // it, the node that has answered.
+  // Binds later calls to the subject of a plan: the cluster and shard of this RAFT.STATUS or, if
+  // SendToAny has fetched it, the node that has answered.
   void Pin(const Value& status);
-  // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is found within 3 s.
+  // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is
+  // found within 3 s.
   Result<Value> Status(bool any);
-  // Finds the leader and sends the command. It retries only after errors that prove that the command had no effect.
-  // Returns kUnknownOutcome if the connection broke after sending.
+  // Finds the leader and sends the command. It retries only after errors that prove that the
+  // command had no effect. Returns kUnknownOutcome if the connection broke after sending.
   Result<Value> SendToLeader(const std::vector<std::string>& command);
   Result<std::unique_ptr<Client>> ConnectToLeader();
-  // Like SendToLeader, but uses the first of the given nodes that answers. With `connection`, the reply may take
-  // kSlowReplyMs, a broken connection is kNetwork, and the caller gets the connection for further commands.
+  // Like SendToLeader, but uses the first of the given nodes that answers. With `connection`, the
+  // reply may take kSlowReplyMs, a broken connection is kNetwork, and the caller gets the
+  // connection for further commands.
   Result<Value> SendToAny(const std::vector<std::string>& command,
                           std::unique_ptr<Client>* connection = nullptr);
 
@@ -96,11 +100,11 @@ class ClusterClient {
   };
 
   int64_t LeftMs(int64_t deadline_ns) const;
-  // Sleeps before the next attempt, and prints the reason once. Returns false if no attempt is left; `why` is then the
-  // most informative error.
+  // Sleeps before the next attempt, and prints the reason once. Returns false if no attempt is
+  // left; `why` is then the most informative error.
   bool BackOff(int64_t deadline_ns, ::kiwi::Status* why);
-  // Looks for the leader by asking each given node, and each member that they list, once. `follower` receives the
-  // RAFT.STATUS of the last node that answered without being the leader.
+  // Looks for the leader by asking each given node, and each member that they list, once.
+  // `follower` receives the RAFT.STATUS of the last node that answered without being the leader.
   Result<Leader> FindLeader(int64_t deadline_ns, Value* follower);
 
   ClusterClientOptions options_;

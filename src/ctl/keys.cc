@@ -31,7 +31,8 @@ bool HasKeyNamed(const KeyIds& ids, const std::string& name) {
   return std::ranges::count(ids, name, KeyName) != 0;
 }
 
-// Opens a key file that has keys. Only `key create` makes a new file, so a mistyped path cannot pass for a rotation.
+// Opens a key file that has keys. Only `key create` makes a new file, so a mistyped path cannot
+// pass for a rotation.
 Result<KeyFile> OpenFilledKeyFile(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(KeyFile file, KeyFile::Open(path));
   if (file.ids().empty())
@@ -78,7 +79,8 @@ Result<std::string> KeysToAdd(const KeyOptions& options, const KeyFile& file) {
 Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   KeyIds ids = file.ids();
   for (const std::string& name : options.names) {
-    // Never retire the first key: each node encrypts with it after a restart, whichever key it reports now.
+    // Never retire the first key: each node encrypts with it after a restart, whichever key it
+    // reports now.
     if (name == KeyName(ids.front()))
       return RefuseKeyEdit("the key " + name +
                            " encrypts new data: add another one, and rotate first");
@@ -93,7 +95,8 @@ Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   return ids;
 }
 
-// Returns the RAFT.STATUS of `options.nodes` and of all members that any of them knows, in all shards, by address.
+// Returns the RAFT.STATUS of `options.nodes` and of all members that any of them knows, in all
+// shards, by address.
 Result<std::map<std::string, Value>> AskAllNodes(const ClusterClientOptions& options,
                                                  Clock* clock) {
   std::vector<Member> wanted;

@@ -289,8 +289,8 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
   return ended;
 }
 
-// Returns the node's requirepass, from whichever source sets it. Returns an empty string if the node's options are
-// invalid; the node reports that error itself.
+// Returns the node's requirepass, from whichever source sets it. Returns an empty string if the
+// node's options are invalid; the node reports that error itself.
 std::string PasswordOf(const Node& node) {
   const auto line = config::ParseCommandLine(std::span(node.command).subspan(1));
   if (!line.ok()) return {};
@@ -307,7 +307,8 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Returns RAFT.STATUS of the leader of `cluster` once it has one, or with `any` that of the first node that answers.
+// Returns RAFT.STATUS of the leader of `cluster` once it has one, or with `any` that of the first
+// node that answers.
 Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
                           bool any, const sigset_t& signals, std::vector<Node>* nodes,
                           Clock* clock) {
@@ -344,7 +345,8 @@ shards::SlotSet EqualShare(size_t index, size_t count) {
                           .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
 }
 
-// The content of the file "shards" in the cluster's directory, which is written once all shards have their slots.
+// The content of the file "shards" in the cluster's directory, which is written once all shards
+// have their slots.
 struct LocalLayout {
   size_t shards = 0;
   size_t nodes = 0;  // Per shard.
@@ -366,7 +368,8 @@ Status WriteLocalLayout(const std::string& dir, const LocalLayout& layout) {
                              fmt::format("shards {}\nnodes {}\n", layout.shards, layout.nodes));
 }
 
-// Returns the path of the file with the raft.secret of all nodes in `dir`, and creates it if `create` is set.
+// Returns the path of the file with the raft.secret of all nodes in `dir`, and creates it if
+// `create` is set.
 Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
   std::string path = dir + "/secret";
   if (storage::Exists(path)) return path;
@@ -379,8 +382,8 @@ Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
   return path;
 }
 
-// Adds a shard for each list of raft addresses in `others`. All shards get equal ranges of slots, in their order. It
-// continues where an interrupted call has stopped.
+// Adds a shard for each list of raft addresses in `others`. All shards get equal ranges of slots,
+// in their order. It continues where an interrupted call has stopped.
 Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
   // Turn the balancer off, or it would give the empty shards slots of its own choice.
@@ -400,8 +403,8 @@ Status JoinLocalShards(DirectoryClient* directory,
   return directory->Send({"SHARD", "BALANCER", "ON"}).status();
 }
 
-// Joins the shards at the first start. Later starts leave them as they are, because users may have moved slots
-// or removed shards.
+// Joins the shards at the first start. Later starts leave them as they are, because users may have
+// moved slots or removed shards.
 Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   if (ReadLocalLayout(options.dir)) return {};
   std::vector<std::vector<std::string>> others(options.shards);
@@ -487,8 +490,8 @@ Status CheckLayout(const LocalClusterOptions& options) {
                       options.dir, stored->shards, stored->nodes)};
 }
 
-// Adds the server arguments for a sharded cluster, including the shared raft secret. Extra nodes get a directory of
-// their own.
+// Adds the server arguments for a sharded cluster, including the shared raft secret. Extra nodes
+// get a directory of their own.
 Status SetUpShards(LocalClusterOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::string secret,
                         ProvideLocalSecret(options->dir, /*create=*/!options->extra));

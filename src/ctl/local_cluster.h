@@ -1,4 +1,5 @@
-// Runs a cluster on this machine's loopback, for trying Kiwi out. Its nodes start and stop together.
+// Runs a cluster on this machine's loopback, for trying Kiwi out. Its nodes start and stop
+// together.
 #pragma once
 
 #include <cstddef>
@@ -18,8 +19,8 @@ struct LocalClusterOptions {
   size_t nodes = 0;   // Per shard. With 0, `ports` decides, or else there are three.
   // Starts uninitialized nodes, which can become another shard of the cluster in `dir`.
   bool extra = false;
-  // The client port of each node, or only the first of consecutive ports. A node's raft port is its client
-  // port + 10000, and its metrics port is its client port + 9000.
+  // The client port of each node, or only the first of consecutive ports. A node's raft port is its
+  // client port + 10000, and its metrics port is its client port + 9000.
   std::vector<int> ports;
   std::vector<std::string> server_args;  // Passed to each node.
   // Without a user, kiwi-ctl logs in with the nodes' requirepass.
@@ -27,9 +28,9 @@ struct LocalClusterOptions {
   bool tls = false;  // The nodes use only TLS, with test certificates in `dir`/tls.
 };
 
-// Starts the nodes on their existing data, waits until they serve, and runs until a signal arrives or the last node
-// exits. If one node exits, that is reported and the others keep running. The nodes stop with this process, even if it
-// is killed.
+// Starts the nodes on their existing data, waits until they serve, and runs until a signal arrives
+// or the last node exits. If one node exits, that is reported and the others keep running. The
+// nodes stop with this process, even if it is killed.
 Status RunLocalCluster(LocalClusterOptions options, Clock* clock);
 
 }  // namespace kiwi::ctl

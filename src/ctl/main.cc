@@ -56,7 +56,8 @@ constexpr char kSubcommandFooter[] =
 
 using Words = std::vector<std::string>;
 
-// Runs a command that uses the server's code, and hides that code's informational log lines. Returns the exit code.
+// Runs a command that uses the server's code, and hides that code's informational log lines.
+// Returns the exit code.
 int RunOffline(const std::function<Status()>& command) {
   LogLevels levels;
   levels.fill(LogLevel::kWarn);
@@ -113,7 +114,8 @@ struct Forwarder {
   const char* args_syntax = "";
   int args_min = 0;
   int args_max = 0;
-  // Decides whether the command is still needed and needs consent. If null, it is always sent without asking.
+  // Decides whether the command is still needed and needs consent. If null, it is always sent
+  // without asking.
   Preview (*preview)(const Value& status, const Words& args) = nullptr;
 };
 
@@ -178,8 +180,8 @@ constexpr Forwarder kSpareForwarders[] = {
     {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards},
 };
 
-// Tells the user that the command acts only on the shard of --node. Fails if the given nodes belong to several shards,
-// because node ids are unique only within a shard.
+// Tells the user that the command acts only on the shard of --node. Fails if the given nodes belong
+// to several shards, because node ids are unique only within a shard.
 Status AnnounceShard(const ClusterClientOptions& options) {
   std::set<shards::ShardId> shards;
   for (const Address& node : options.nodes) {
@@ -251,7 +253,8 @@ const CLI::App* FindSubcommand(const CLI::App& command, const std::string& name)
   return found.empty() ? nullptr : found.front();
 }
 
-// Returns true if `word` is a flag of the command or of one below it, and the next word is its value.
+// Returns true if `word` is a flag of the command or of one below it, and the next word is its
+// value.
 bool TakesValue(const CLI::App& command, const std::string& word) {
   if (const CLI::Option* const option = command.get_option_no_throw(word))
     return option->get_items_expected_max() > 0;
@@ -259,12 +262,13 @@ bool TakesValue(const CLI::App& command, const std::string& word) {
                              [&word](const CLI::App* each) { return TakesValue(*each, word); });
 }
 
-// The words of the command line, with the names of subcommands separated out. They are passed first, because CLI11
-// accepts a flag only after the subcommand that declares it.
+// The words of the command line, with the names of subcommands separated out. They are passed
+// first, because CLI11 accepts a flag only after the subcommand that declares it.
 struct SortedWords {
   Words names;  // For example "shard", "add".
   Words rest;
-  // The last words, which go to kiwi-server. CLI11 must not see them, because it would interpret "[::1]" and "-h".
+  // The last words, which go to kiwi-server. CLI11 must not see them, because it would interpret
+  // "[::1]" and "-h".
   Words server_args;
 };
 
@@ -303,7 +307,8 @@ std::string FlagsOf(const CLI::App& command) {
   return flags;
 }
 
-// Appends the patterns and the cases of the completion script for `command`, whose name is `path`, and those below it.
+// Appends the patterns and the cases of the completion script for `command`, whose name is `path`,
+// and those below it.
 void DescribeForBash(const CLI::App& command, const std::string& path, std::string* patterns,
                      std::string* cases) {
   std::string names;
@@ -403,8 +408,8 @@ class CommandLine {
     return command->callback([this, selected = std::move(action)] { action_ = selected; });
   }
 
-  // Returns the message for a parse error. Avoids CLI11's own message for unexpected words, which repeats them although
-  // one may be a password.
+  // Returns the message for a parse error. Avoids CLI11's own message for unexpected words, which
+  // repeats them although one may be a password.
   std::string DescribeMistake(const CLI::ParseError& failure) const {
     for (const std::string& word : app_.remaining(/*recurse=*/true)) {
       if (word.starts_with("--") && word != "--")
@@ -428,8 +433,8 @@ class CommandLine {
     return status.ok() ? action_() : Fail(status.message());
   }
 
-  // Returns the flags that a suggested kiwi-ctl command needs to log in as this run does. Leaves out TLS flags that
-  // serve only raft ports or the source of an import.
+  // Returns the flags that a suggested kiwi-ctl command needs to log in as this run does. Leaves
+  // out TLS flags that serve only raft ports or the source of an import.
   Words LoginFlags() const {
     Words flags;
     const auto add = [&flags](const char* name, const std::string& value) {
@@ -461,8 +466,8 @@ class CommandLine {
     return CompleteTls();
   }
 
-  // Loads the TLS settings. Refuses TLS flags that no connection uses, because the operator would wrongly believe that
-  // the traffic is encrypted.
+  // Loads the TLS settings. Refuses TLS flags that no connection uses, because the operator would
+  // wrongly believe that the traffic is encrypted.
   Status CompleteTls() {
     const bool source_tls = IsTlsUrl(import_.source);
     if (source_tls_flags_.given() && !source_tls) {
@@ -504,12 +509,14 @@ class CommandLine {
         ->take_last();
     app_.add_flag("--json", json_, "Print JSON objects, one per line; the last is the result");
     BindToEnvironment();
-    // Declared after BindToEnvironment, so that no environment variable can give consent for every command.
+    // Declared after BindToEnvironment, so that no environment variable can give consent for every
+    // command.
     app_.add_flag("-y,--yes", yes_, "Do not ask before deleting data or lowering redundancy");
     app_.add_flag("--version", version_, "Print the version and exit");
   }
 
-  // Lets KIWI_CTL_PASSWORD_FILE stand for --password-file, and so on. FindPassword reads the password's variable.
+  // Lets KIWI_CTL_PASSWORD_FILE stand for --password-file, and so on. FindPassword reads the
+  // password's variable.
   void BindToEnvironment() {
     for (CLI::Option* const option : app_.get_options()) {
       std::string name = option->get_lnames().front();

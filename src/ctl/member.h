@@ -1,8 +1,8 @@
 // Connects to a server whose address another server has announced, and verifies who answers.
 //
-// An announced address is meant for clients. It may lead to a load balancer, to another member, or from
-// this machine to an unrelated server. A step that must reach one certain server therefore connects through
-// ConnectToMember. Any thread may call these functions.
+// An announced address is meant for clients. It may lead to a load balancer, to another member, or
+// from this machine to an unrelated server. A step that must reach one certain server therefore
+// connects through ConnectToMember. Any thread may call these functions.
 #pragma once
 
 #include <cstdint>
@@ -52,8 +52,9 @@ struct MemberConnection {
   client::Value proof;  // The reply that showed the identity; empty for kAny.
 };
 
-// Connects to the member and verifies its identity. Returns kMismatch if another server answers, and the status from
-// RefusalBy if the server refuses to identify itself. Otherwise it fails like Client::Connect.
+// Connects to the member and verifies its identity. Returns kMismatch if another server answers,
+// and the status from RefusalBy if the server refuses to identify itself. Otherwise it fails like
+// Client::Connect.
 Result<MemberConnection> ConnectToMember(const Member& member,
                                          const client::ConnectOptions& connect, int64_t timeout_ms);
 

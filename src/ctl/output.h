@@ -1,8 +1,9 @@
-// Everything that kiwi-ctl shows or asks: text for people, JSON for programs, consent, and exit codes.
+// Everything that kiwi-ctl shows or asks: text for people, JSON for programs, consent, and exit
+// codes.
 //
-// With --json, standard output holds only JSON objects, one per line, and the last one is the result. All text goes to
-// standard error then, even from code that ignores this file, so no subcommand can break the format.
-// All functions are thread-safe, except EnableJson.
+// With --json, standard output holds only JSON objects, one per line, and the last one is the
+// result. All text goes to standard error then, even from code that ignores this file, so no
+// subcommand can break the format. All functions are thread-safe, except EnableJson.
 #pragma once
 
 #include <cstdint>
@@ -28,8 +29,8 @@ void Report(const Json& fields);
 Json Listed(const char* name, Json item);
 // Prints `text`, which includes its line ends, or with --json reports `fields` instead.
 void Print(const std::string& text, const Json& fields);
-// Prints `line` at once, or with --json prints `fields` as a JSON line. For commands that stream their output. Returns
-// false if the write fails.
+// Prints `line` at once, or with --json prints `fields` as a JSON line. For commands that stream
+// their output. Returns false if the write fails.
 bool PrintEvent(const std::string& line, const Json& fields);
 // Prints "warning: text", or with --json adds the text to "warnings".
 void PrintWarning(const std::string& text);
@@ -38,8 +39,9 @@ void PrintLine(const std::string& line);
 // Writes to standard error, after the program's name.
 void PrintNote(std::string_view line);
 
-// Asks for consent to a step that deletes data or lowers redundancy. `plan` says what will happen to which cluster,
-// and is always shown. Succeeds if `yes` is set or the operator types yes at a terminal; the error ends with `advice`.
+// Asks for consent to a step that deletes data or lowers redundancy. `plan` says what will happen
+// to which cluster, and is always shown. Succeeds if `yes` is set or the operator types yes at a
+// terminal; the error ends with `advice`.
 Status Confirm(const std::string& plan, bool yes,
                const std::string& advice = "add --yes to continue");
 
@@ -66,8 +68,8 @@ std::string DescribeSize(int64_t bytes);
 // Joins the words, and quotes them for a shell.
 std::string ShellCommand(const std::vector<std::string>& command);
 
-// DescribeMap and JsonOfMap format a flat RESP2 list of names and values as a table or a JSON object. The values are
-// strings, integers or lists of such maps.
+// DescribeMap and JsonOfMap format a flat RESP2 list of names and values as a table or a JSON
+// object. The values are strings, integers or lists of such maps.
 std::string DescribeMap(const client::Value& map);
 Json JsonOfMap(const client::Value& map);
 // Returns one line. Invalid UTF-8 becomes U+FFFD.

@@ -29,7 +29,8 @@ class Queryable {
   virtual Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) = 0;
   Result<client::Value> Ask(uint64_t db, const Command& command);
 
-  // Calls `visit` with each server that holds a part of the keys. INFO and SCAN cover only such a part.
+  // Calls `visit` with each server that holds a part of the keys. INFO and SCAN cover only such a
+  // part.
   using PartVisitor = std::function<Status(Queryable* part)>;
   virtual Status ForEachPart(const PartVisitor& visit) { return visit(this); }
   // Sends a command without keys to each part. An error reply becomes kInvalidArgument.
@@ -56,8 +57,8 @@ std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 std::string ClusterFingerprint(const client::Value& raft_status);
 
 using Libraries = std::map<std::string, std::string>;  // Source code by name.
-// Returns the server's function libraries, or kInvalidArgument if it refuses FUNCTION LIST or does not know it.
-// `who` names the server in that error.
+// Returns the server's function libraries, or kInvalidArgument if it refuses FUNCTION LIST or does
+// not know it. `who` names the server in that error.
 Result<Libraries> FunctionLibraries(Queryable* server, const std::string& who);
 
 }  // namespace kiwi::ctl

@@ -35,8 +35,8 @@ std::string Megabytes(const Value& bytes) {
   return std::to_string((bytes.number() + 500'000) / 1'000'000) + " MB";
 }
 
-// Describes the progress of a snapshot transfer. bytes_estimated is the compressed size on disk, so bytes_done may
-// exceed it.
+// Describes the progress of a snapshot transfer. bytes_estimated is the compressed size on disk, so
+// bytes_done may exceed it.
 std::string DescribeSnapshot(const Value& snapshot) {
   const bool sending = snapshot["direction"].text == "sending";
   const bool exceeded = snapshot["bytes_done"].number() > snapshot["bytes_estimated"].number();
@@ -71,8 +71,8 @@ std::string NodeFault(const Value& status) {
   return error.empty() ? "" : node + " has a storage error: " + error;
 }
 
-// Asks each member for its warnings and faults, which the leader does not know, and adds them to the member's entry in
-// `status`.
+// Asks each member for its warnings and faults, which the leader does not know, and adds them to
+// the member's entry in `status`.
 void AskMembers(const ClusterClientOptions& options, Value* status) {
   struct Answer {
     std::string warnings;
@@ -179,7 +179,8 @@ std::string DescribeCluster(const Value& status) {
 
 namespace {
 
-// Exceeds the 3 s after which ClusterClient::Status gives up on the leader and returns a follower's status.
+// Exceeds the 3 s after which ClusterClient::Status gives up on the leader and returns a follower's
+// status.
 constexpr int64_t kShardAnswerMs = 6000;
 
 // Returns the entry of RAFT.STATUS for a node, or an empty value.
@@ -215,7 +216,8 @@ struct Findings {
 // The state of all shards at one moment.
 class Overview {
  public:
-  // Asks all shards at once. A shard that does not answer delays this by a few seconds, and counts as down.
+  // Asks all shards at once. A shard that does not answer delays this by a few seconds, and counts
+  // as down.
   static Overview Collect(Topology topology, const ClusterClientOptions& options, Clock* clock);
 
   std::string Text() const;
@@ -404,8 +406,8 @@ Json Overview::ToJson() const {
           {"shards", std::move(shards)}};
 }
 
-// Returns the topology as the first of `nodes` that answers knows it. If none does, it warns that the output
-// may cover only one shard, and returns a topology without shards.
+// Returns the topology as the first of `nodes` that answers knows it. If none does, it warns that
+// the output may cover only one shard, and returns a topology without shards.
 Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClientOptions& options) {
   Status last;
   for (const Address& node : nodes) {
@@ -417,7 +419,8 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
   return {};
 }
 
-// Adds the fault of the --node itself, if any, because the leader may not list that node (e.g. after its removal).
+// Adds the fault of the --node itself, if any, because the leader may not list that node (e.g.
+// after its removal).
 void JudgeNamedNode(const ClusterClientOptions& options, Findings* findings) {
   if (options.nodes.size() != 1) return;
   const Result<Value> own =
@@ -454,7 +457,8 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
     return ExitCode(
         status.status().WithContext("the cluster is down, or cannot be reached from here"));
   }
-  // Ask the leader for the topology first, because another node's view may be stale, or empty while it is loading.
+  // Ask the leader for the topology first, because another node's view may be stale, or empty while
+  // it is loading.
   std::vector<Address> nodes = options.nodes;
   const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
   if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
@@ -545,7 +549,8 @@ Result<std::vector<NodeTrace>> CollectTracesOfShards(const ClusterClientOptions&
   return nodes;
 }
 
-// Formats one node's branch of the trace tree. Each line shows its time, and the delay since the line before it.
+// Formats one node's branch of the trace tree. Each line shows its time, and the delay since the
+// line before it.
 std::string DrawBranch(const NodeTrace& node, bool last) {
   std::string text =
       fmt::format("{} node {}, {}\n", last ? "└─" : "├─", node.name, node.address.ToString());
@@ -574,7 +579,8 @@ Status ShowTrace(const ClusterClientOptions& options, const std::string& id) {
                   "no node has lines about " + id +
                       ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
   }
-  // Clocks differ between machines, so the node that received the request comes first regardless of its timestamps.
+  // Clocks differ between machines, so the node that received the request comes first regardless of
+  // its timestamps.
   std::ranges::sort(nodes, {}, [](const NodeTrace& node) {
     const auto received = [](const Value& line) {
       return line["line"].text.starts_with(kTraceStart);

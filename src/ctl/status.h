@@ -1,4 +1,5 @@
-// `kiwi-ctl status` and `kiwi-ctl trace`, which collect and show what the nodes of a running cluster report.
+// `kiwi-ctl status` and `kiwi-ctl trace`, which collect and show what the nodes of a running
+// cluster report.
 #pragma once
 
 #include <string>
@@ -11,14 +12,16 @@
 
 namespace kiwi::ctl {
 
-// Shows all shards, or with `local` only that of `options.nodes`. Returns the exit code for their health:
+// Shows all shards, or with `local` only that of `options.nodes`. Returns the exit code for their
+// health:
 // - 0, healthy;
 // - kExitDegraded: all writes can commit, but a member is missing, lags or refuses clients;
 // - kExitFailed, down: some writes cannot commit, or no node answers.
 int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
 
-// Shows the log lines of a traced request as a tree, with a branch for each node of any shard. Nodes that do not answer
-// are named on standard error. Fails if no node answers, or none has lines.
+// Shows the log lines of a traced request as a tree, with a branch for each node of any shard.
+// Nodes that do not answer are named on standard error. Fails if no node answers, or none has
+// lines.
 Status ShowTrace(const ClusterClientOptions& options, const std::string& id);
 
 // WriteFault, FindDegradations and DescribeCluster take a reply to RAFT.STATUS.

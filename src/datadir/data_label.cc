@@ -76,13 +76,14 @@ bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string&
   return std::ranges::any_of(*names, matches);
 }
 
-// Returns true for files of the built-in engines: CURRENT, and the numbered files that hold entries.
+// Returns true for files of the built-in engines: CURRENT, and the numbered files that hold
+// entries.
 bool IsLogFile(const std::string& name) {
   return name == "CURRENT" || (name.front() >= '0' && name.front() <= '9');
 }
 
-// Returns true if the log folder holds a log. A mount point may hold unrelated files, so only the engine's own file
-// names count. For a third-party engine, any file counts.
+// Returns true if the log folder holds a log. A mount point may hold unrelated files, so only the
+// engine's own file names count. For a third-party engine, any file counts.
 bool HoldsLog(const DataPlace& place) {
   const std::string& engine = place.log_engine;
   const bool built_in = engine == "segments" || engine == "rocksdb" || engine == "leveldb";
@@ -98,7 +99,8 @@ bool MayBeUnmounted(const std::string& log_path) {
 Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
   std::string where =
       fmt::format("the log of the data in {} is missing: {} is empty", place.dir, place.log_path);
-  // The default log folder cannot be misconfigured, so a log that is missing from it counts as damage.
+  // The default log folder cannot be misconfigured, so a log that is missing from it counts as
+  // damage.
   if (label.log_path.empty() && LabelledLogPath(place).empty() && !MayBeUnmounted(place.log_path)) {
     return {StatusCode::kCorruption, std::move(where)};
   }
@@ -200,7 +202,8 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   for (const std::string& name : ListStateDirs(dir)) {
     KIWI_RETURN_IF_ERROR(RemoveStateDir(dir, name));
   }
-  // Empty the log folder but keep it, because it may be a mount point. Only root can remove its lost+found.
+  // Empty the log folder but keep it, because it may be a mount point. Only root can remove its
+  // lost+found.
   for (const std::string& name : storage::NamesIn(log_path)) {
     if (name != "lost+found") KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
   }

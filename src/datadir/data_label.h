@@ -16,7 +16,8 @@
 //   complete               empty        any      the log is lost
 //   complete               not empty    any      open
 //
-// Then the log is opened. It must have the label's disk id, and the state directory that it names must exist.
+// Then the log is opened. It must have the label's disk id, and the state directory that it names
+// must exist.
 #pragma once
 
 #include <cstdint>
@@ -84,9 +85,9 @@ Status WriteDataLabel(const std::string& dir, const DataLabel& label);
 // Returns a label for new data at this place.
 DataLabel NewDataLabel(const DataPlace& place);
 
-// Decides whether this node may open the data at `place`, by the table at the top of this file. Labels new data, and
-// adds the current key to the label. The caller must hold the directory's lock. The engine `memory` gets no label file.
-// Errors:
+// Decides whether this node may open the data at `place`, by the table at the top of this file.
+// Labels new data, and adds the current key to the label. The caller must hold the directory's
+// lock. The engine `memory` gets no label file. Errors:
 // - kConfig: the message says what is wrong, and what to do;
 // - kCorruption: the label or the default log folder is lost;
 // - kNotFound: the log folder is empty, but may just be unmounted.
@@ -97,8 +98,8 @@ Status CheckKeys(const DataPlace& place, const DataLabel& label);
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);
 // Returns an error unless `disk_id`, which was read from the opened log, equals the label's.
 Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk_id);
-// Sets the label's phase to kComplete, after which a missing log or state directory is an error and is not recreated.
-// Also stores the log's path.
+// Sets the label's phase to kComplete, after which a missing log or state directory is an error and
+// is not recreated. Also stores the log's path.
 Status CompleteDataLabel(const DataPlace& place, DataLabel* label);
 
 // Returns false for the names of lock files and of a file system's own entries.

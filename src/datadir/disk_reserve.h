@@ -15,8 +15,8 @@
 
 namespace kiwi::datadir {
 
-// Returns the size of the reserve for a log in `folder`: enough for two segments or a write buffer, but at most an
-// eighth of the disk.
+// Returns the size of the reserve for a log in `folder`: enough for two segments or a write buffer,
+// but at most an eighth of the disk.
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 
 // Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.
@@ -29,8 +29,8 @@ class DiskReserve {
   DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
               raft::CheckpointScheduler* checkpoints);
 
-  // Frees the reserved space, and makes the node refuse writes that add data. Call before the log resumes after
-  // kNoSpace.
+  // Frees the reserved space, and makes the node refuse writes that add data. Call before the log
+  // resumes after kNoSpace.
   void Release();
   // Retakes the reserve if there is room. Call a few times a second while the log works. An error
   // means that the log has failed.
@@ -41,7 +41,8 @@ class DiskReserve {
   raft::CheckpointScheduler& checkpoints_;
   Mutex mu_;
   storage::ReservedSpace space_ KIWI_GUARDED_BY(mu_);
-  // The log's first index at the last DurableLog::ReleaseAllSpace, which is repeated only after further compaction.
+  // The log's first index at the last DurableLog::ReleaseAllSpace, which is repeated only after
+  // further compaction.
   raft::LogIndex released_index_ KIWI_GUARDED_BY(mu_);
 };
 

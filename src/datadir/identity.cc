@@ -77,8 +77,8 @@ bool IsUninitialized(const DataPlace& place) {
 
 Status ClearForToken(const DataPlace& place, const Identity& identity) {
   const Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
-  // With neither a label nor a state there is nothing to clear. A log here must be another node's, because a label is
-  // written before its log and removed after it. ClaimData refuses such a log.
+  // With neither a label nor a state there is nothing to clear. A log here must be another node's,
+  // because a label is written before its log and removed after it. ClaimData refuses such a log.
   if (read.ok() && !*read && ListStateDirs(place.dir).empty()) return {};
   if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
   DataLabel label = NewDataLabel(place);
@@ -86,7 +86,8 @@ Status ClearForToken(const DataPlace& place, const Identity& identity) {
   if (read.ok() && *read) label = **read;
   // Never touch the files in a log folder that was configured by mistake.
   if (HoldsFiles(place.log_path)) KIWI_RETURN_IF_ERROR(CheckLogPath(place, label));
-  // Quarantine only older data. Data that already have the new disk id are leftovers of an interrupted start.
+  // Quarantine only older data. Data that already have the new disk id are leftovers of an
+  // interrupted start.
   if (label.disk_id != identity.disk) {
     if (label.phase != DataLabel::Phase::kQuarantining)
       KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new join token", &label));
@@ -130,8 +131,8 @@ Result<std::string> StagedFile::Name(uint64_t feature_level) const {
                         DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
   const raft::Membership& origin = host.meta.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(origin.FeatureLevel(), feature_level));
-  // Name a clone by its Membership::generation, which Image::MakeClone derives from the data. The file's id would
-  // differ between nodes, because each writes its own file.
+  // Name a clone by its Membership::generation, which Image::MakeClone derives from the data. The
+  // file's id would differ between nodes, because each writes its own file.
   if (origin.cluster_id == 0) return fmt::format("{}{}", identity::kClonePrefix, origin.generation);
   return std::to_string(file->id());
 }

@@ -1,6 +1,7 @@
-// Files that record a disk's membership in a cluster. The identity file holds the identity::JoinToken that admitted the
-// disk, and whether a recovery has fenced it (docs/formats.md, "Identity"). The staged file is a backup from which a
-// cloned or recovered cluster can start. The caller must hold the directory's lock to change anything.
+// Files that record a disk's membership in a cluster. The identity file holds the
+// identity::JoinToken that admitted the disk, and whether a recovery has fenced it
+// (docs/formats.md, "Identity"). The staged file is a backup from which a cloned or recovered
+// cluster can start. The caller must hold the directory's lock to change anything.
 #pragma once
 
 #include <cstdint>
@@ -45,45 +46,50 @@ struct Identity {
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::JoinToken& token);
 
-// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, JoinToken::commands is
-// empty.
+// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`,
+// JoinToken::commands is empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
-// Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and functions. Durable on
-// return. After a crash, either the old or the new file exists.
+// Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and
+// functions. Durable on return. After a crash, either the old or the new file exists.
 Status WriteIdentity(
     const std::string& dir, Identity identity,
     const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
 // Returns true if there is no data label, no state directory and no log at `place`.
 bool IsUninitialized(const DataPlace& place);
-// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk id than
-// identity.disk are moved to the quarantine (repair.h). Can be repeated after an interruption.
+// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk
+// id than identity.disk are moved to the quarantine (repair.h). Can be repeated after an
+// interruption.
 Status ClearForToken(const DataPlace& place, const Identity& identity);
 
-// A backup that waits in the data directory to become the data of a cloned or recovered cluster (JoinToken::staged).
-// Not thread-safe. All methods wait for the disk.
+// A backup that waits in the data directory to become the data of a cloned or recovered cluster
+// (JoinToken::staged). Not thread-safe. All methods wait for the disk.
 class StagedFile {
  public:
   StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);
 
   const std::string& path() const { return path_; }
-  // Returns the folder in which a restore builds the file. If it exists and the file does not, the restore was
-  // interrupted, and the node refuses to start.
+  // Returns the folder in which a restore builds the file. If it exists and the file does not, the
+  // restore was interrupted, and the node refuses to start.
   std::string workplace() const { return path_ + storage::kPartialSuffix; }
-  // Returns an id of the file's contents for NodeView::staged, or an empty string if there is no file. Fails if this
-  // build or these keys cannot read the file.
+  // Returns an id of the file's contents for NodeView::staged, or an empty string if there is no
+  // file. Fails if this build or these keys cannot read the file.
   Result<std::string> Name(uint64_t feature_level) const;
-  // Appends a piece at `offset`, where 0 begins a new file. An empty piece ends the file, and checks all its blocks.
+  // Appends a piece at `offset`, where 0 begins a new file. An empty piece ends the file, and
+  // checks all its blocks.
   Status Write(uint64_t offset, std::string_view piece);
-  // Replaces the staged file with a copy of `stored`, a checkpoint in its on-disk form (possibly encrypted).
+  // Replaces the staged file with a copy of `stored`, a checkpoint in its on-disk form (possibly
+  // encrypted).
   Status CopyFrom(const storage::FileReader& stored);
-  // Returns a piece of the file from `offset` on, without decrypting it, or an empty string at the end.
+  // Returns a piece of the file from `offset` on, without decrypting it, or an empty string at the
+  // end.
   Result<std::string> Read(uint64_t offset) const;
   // Copies the staged file into `files`, where it becomes the checkpoint.
   Status CopyTo(storage::Files& files) const;
   Status Remove();
-  // Opens the staged file's folder with encryption applied. A keyspace::Checkpointer may also write to it.
+  // Opens the staged file's folder with encryption applied. A keyspace::Checkpointer may also write
+  // to it.
   Result<std::unique_ptr<storage::Files>> OpenDecrypted() const;
 
  private:

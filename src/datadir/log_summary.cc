@@ -72,7 +72,8 @@ Result<UncleanShutdownMarker> UncleanShutdownMarker::Begin(const std::string& di
   UncleanShutdownMarker mark(dir + "/" + kShutdownMarkerFileName);
   KIWI_ASSIGN_OR_RETURN(const std::optional<bool> lost, ReadLogMaybeTruncated(dir, boot_id));
   if (!lost && !lax) return mark;
-  // The previous run's boot id can be dropped: opening the log syncs it, so from here on only this run can lose writes.
+  // The previous run's boot id can be dropped: opening the log syncs it, so from here on only this
+  // run can lose writes.
   mark.state_ = {
       .running = lax, .log_maybe_truncated = lost.value_or(false), .boot_id = lax ? boot_id : ""};
   mark.postponed_ = true;

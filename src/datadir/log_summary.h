@@ -1,11 +1,13 @@
-// Two small files that reveal a Raft log which has silently lost its newest entries (docs/formats.md).
+// Two small files that reveal a Raft log which has silently lost its newest entries
+// (docs/formats.md).
 //
 // The log summary records, outside the log, how far the log has reached and who the members are. It
 // also tells a node with a damaged log where its peers are. It lags the log by a few seconds.
 //
-// The run mark (UncleanShutdownMarker) is for raft.fsync everysec and no. The latest writes are then only in the page
-// cache: they survive a crash of the process, but not of the machine. So such a node stores the machine's boot id in
-// the mark, and clears it when it stops with everything on disk.
+// The run mark (UncleanShutdownMarker) is for raft.fsync everysec and no. The latest writes are
+// then only in the page cache: they survive a crash of the process, but not of the machine. So such
+// a node stores the machine's boot id in the mark, and clears it when it stops with everything on
+// disk.
 #pragma once
 
 #include <cstdint>
@@ -28,8 +30,8 @@ struct LogSummary {
   uint64_t disk_id = 0;        // identifies the log
   raft::LogIndex durable = 0;  // last entry known to be committed and durable
   raft::Membership membership;
-  // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost its data
-  // authenticates clients with them.
+  // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost
+  // its data authenticates clients with them.
   std::string users;
   // The applied index at which `users` was captured. Unlike `durable`, it is not reset by a repair.
   raft::LogIndex users_index = 0;
@@ -51,8 +53,8 @@ Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 // Returns kCorruption if the log in `log_path`, which ends at `last`, has lost entries.
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last);
 
-// Returns `remembered` if it has a higher index than `stored` and the same generation, and otherwise `stored`. That
-// happens after a node has installed an old snapshot.
+// Returns `remembered` if it has a higher index than `stored` and the same generation, and
+// otherwise `stored`. That happens after a node has installed an old snapshot.
 const raft::Membership& NewerMembership(const raft::Membership& stored,
                                         const raft::Membership& remembered);
 
@@ -80,14 +82,14 @@ Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
 // Not thread-safe.
 class UncleanShutdownMarker {
  public:
-  // Reads the previous run's marker file, and marks this run as running if it is `lax` (raft.fsync is not always). Call
-  // under the directory's lock, before the first write. A malformed file counts as lost writes. On a full disk, Begin
-  // succeeds, and leaves writing the file to Flush.
+  // Reads the previous run's marker file, and marks this run as running if it is `lax` (raft.fsync
+  // is not always). Call under the directory's lock, before the first write. A malformed file
+  // counts as lost writes. On a full disk, Begin succeeds, and leaves writing the file to Flush.
   static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
                                              const std::string& boot_id);
 
-  // Writes the marker file if a full disk kept Begin from doing so. Nothing may be written to the log until this
-  // succeeds.
+  // Writes the marker file if a full disk kept Begin from doing so. Nothing may be written to the
+  // log until this succeeds.
   Status Flush() { return postponed_ ? Store(state_) : Status(); }
 
   bool running() const { return state_.running; }

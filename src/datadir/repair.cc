@@ -41,8 +41,9 @@ std::string QuarantinePath(const std::string& dir, uint64_t number) {
   return fmt::format("{}/{}/{}", dir, kQuarantineDir, number);
 }
 
-// Removes the earlier quarantine folders and creates the next. Pass `keep_oldest` while a repair is unfinished: the
-// oldest folder then holds the only local copy of what the node had acknowledged before the damage.
+// Removes the earlier quarantine folders and creates the next. Pass `keep_oldest` while a repair is
+// unfinished: the oldest folder then holds the only local copy of what the node had acknowledged
+// before the damage.
 Status CreateQuarantine(const std::string& dir, bool keep_oldest, std::string_view reason) {
   const std::vector<uint64_t> numbers = QuarantineNumbers(dir);
   for (size_t i = keep_oldest ? 1 : 0; i < numbers.size(); ++i) {
@@ -121,7 +122,8 @@ raft::Membership WithoutRoles(const raft::Membership& membership) {
 Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label) {
   const bool incomplete = label->repairing || label->phase != DataLabel::Phase::kComplete;
   KIWI_RETURN_IF_ERROR(CreateQuarantine(place.dir, /*keep_oldest=*/incomplete, reason));
-  // Give the quarantine folder a label, which makes it a data directory that kiwi-ctl can check and salvage.
+  // Give the quarantine folder a label, which makes it a data directory that kiwi-ctl can check and
+  // salvage.
   DataLabel kept = *label;
   kept.log_path.clear();
   KIWI_RETURN_IF_ERROR(WriteDataLabel(NewestQuarantine(place.dir), kept));

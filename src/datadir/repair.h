@@ -33,14 +33,17 @@ struct Damage {
 // again. Returns false, and changes nothing, if no peer can repair the damage.
 Result<bool> BeginRepair(const DataPlace& place, const Damage& damage);
 
-// Returns `membership` without its voter and learner lists. A node with such a membership waits for a snapshot.
+// Returns `membership` without its voter and learner lists. A node with such a membership waits for
+// a snapshot.
 raft::Membership WithoutRoles(const raft::Membership& membership);
 
-// Creates the next quarantine folder, saves `reason` in it, and stores the label with the phase kQuarantining.
+// Creates the next quarantine folder, saves `reason` in it, and stores the label with the phase
+// kQuarantining.
 Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label);
 // Moves the log and all states into the newest quarantine folder. They must not be open.
 Status MoveToQuarantine(const DataPlace& place);
-// If the label's phase is kQuarantining, calls MoveToQuarantine and advances the phase to kBeginning.
+// If the label's phase is kQuarantining, calls MoveToQuarantine and advances the phase to
+// kBeginning.
 Status FinishQuarantine(const DataPlace& place, DataLabel* label);
 
 // Returns the quarantine folder with the data that the node had before its current repair began.

@@ -17,7 +17,8 @@ using std::chrono::milliseconds;
 constexpr milliseconds kLookInterval{100};
 constexpr milliseconds kSummaryInterval{5000};
 constexpr milliseconds kIdleSummaryInterval{1000};  // while nothing is written
-// Each failed Heal() lengthens the pause before the next by kHealPause, up to kHealPausesMax times that.
+// Each failed Heal() lengthens the pause before the next by kHealPause, up to kHealPausesMax times
+// that.
 constexpr milliseconds kHealPause{500};
 constexpr int kHealPausesMax = 120;
 constexpr int kHealsBeforeRestart = 3;
@@ -98,8 +99,8 @@ void Scrubber::UpdateSummary(bool now) {
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
-  // Do not update the summary while the log may have lost entries, because the users in memory may then be older than
-  // the stored ones. `durable` and the users always advance together.
+  // Do not update the summary while the log may have lost entries, because the users in memory may
+  // then be older than the stored ones. `durable` and the users always advance together.
   if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
     if (!users.ok()) return;
@@ -110,7 +111,8 @@ void Scrubber::UpdateSummary(bool now) {
     next.users_term = term;
   }
   if (next == summary_ || !parts_.check_folders().ok()) return;
-  // Ignore a failed write: the summary only lags further, and the log reports a failing disk itself.
+  // Ignore a failed write: the summary only lags further, and the log reports a failing disk
+  // itself.
   if (WriteLogSummary(parts_.dir, next).ok()) summary_ = std::move(next);
 }
 
@@ -174,7 +176,8 @@ void Scrubber::ScrubCheckpoint(bool paced) {
   };
   if (paced) store->files().DropCache(keyspace::kCheckpointName);
   const Status status = VerifyCheckpoint(store->files(), [&](uint64_t bytes) {
-    // Stop reading a checkpoint that has been replaced, because the open file would keep its disk space in use.
+    // Stop reading a checkpoint that has been replaced, because the open file would keep its disk
+    // space in use.
     if (thread_.stopping() || replaced()) return PassAborted();
     // Read at full speed once a peer or a backup is using this checkpoint.
     paced = paced && !parts_.snapshots->TakeOffered();
@@ -214,7 +217,8 @@ void Scrubber::OnHealFailed(const Status& status) {
   if (thread_.stopping() || node.driver().stopping()) return;
   KIWI_LOG(kError, "cannot replace the damaged files yet error=\"{}\"", status.ToString());
   ++failed_heals_;
-  // A restart discards the data in memory, which may be the only good copy. So restart only if another node leads.
+  // A restart discards the data in memory, which may be the only good copy. So restart only if
+  // another node leads.
   const bool follows = node.leader() != raft::kNoNode && !node.is_leader();
   if (failed_heals_ >= kHealsBeforeRestart && follows && status.code() != StatusCode::kNoSpace &&
       parts_.check_folders().ok() && restart_) {

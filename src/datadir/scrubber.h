@@ -28,11 +28,12 @@ struct ScrubOptions {
   int64_t interval_ms = 60'000;         // pause before each pass
 };
 
-// Reads all blocks of a checkpoint, without decoding their contents. Returns kCorruption if the file
-// is damaged or missing. `pace` works as in DurableLog::Verify.
+// Reads all blocks of a checkpoint, without decoding their contents. Returns kCorruption if the
+// file is damaged or missing. `pace` works as in DurableLog::Verify.
 Status VerifyCheckpoint(const storage::Files& files, raft::DurableLog::Pace pace);
 
-// Rewrites the log entries that follow the last checkpoint (DurableLog::Renew). Writes wait meanwhile.
+// Rewrites the log entries that follow the last checkpoint (DurableLog::Renew). Writes wait
+// meanwhile.
 Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots,
                 raft::LogIndex drop_max = raft::kNoLimit);
 
@@ -45,7 +46,8 @@ class Scrubber {
     raft::Node* node = nullptr;
     raft::DurableLog* log = nullptr;
     SnapshotKeeper* snapshots = nullptr;
-    // Returns an error while a data folder is unmounted or replaced. Read errors then do not count as damage.
+    // Returns an error while a data folder is unmounted or replaced. Read errors then do not count
+    // as damage.
     std::function<Status()> check_folders;
     // Returns the unencrypted LogSummary::users. May block.
     std::function<std::string()> encode_users;
@@ -67,11 +69,13 @@ class Scrubber {
   using Time = std::chrono::steady_clock;
 
   void Run();
-  // Sleeps, and keeps the log summary up to date meanwhile. Returns false if the scrubber is stopping.
+  // Sleeps, and keeps the log summary up to date meanwhile. Returns false if the scrubber is
+  // stopping.
   bool Sleep(Time::duration duration);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
-  // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must end.
+  // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must
+  // end.
   Status Pace(uint64_t bytes);
   // Returns true if the node has found corruption while reading the log.
   bool LogReadFailed() const;

@@ -1,6 +1,6 @@
 // Reads and writes the small files of a data directory. Each consists of a magic text, a format
-// version, a body and a checksum, and is replaced atomically. A file that a node cannot do without is
-// mirrored: it has a second copy, so that it survives damage to either.
+// version, a body and a checksum, and is replaced atomically. A file that a node cannot do without
+// is mirrored: it has a second copy, so that it survives damage to either.
 //
 // All functions are thread-safe. The caller must hold the directory's lock to write.
 #pragma once
@@ -36,12 +36,13 @@ struct SmallFileFormat {
   uint8_t version = 1;
 
   std::string Wrap(std::string_view body) const;
-  // Returns the body, which points into `bytes`. kCorruption: the bytes are damaged. kSerialization:
-  // they have another version.
+  // Returns the body, which points into `bytes`. kCorruption: the bytes are damaged.
+  // kSerialization: they have another version.
   Result<std::string_view> Unwrap(std::string_view bytes) const;
   Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
 
-  // Pack and Unpack are like Wrap and Unwrap, but also encode and decode a struct that has Fields() (base/fields.h).
+  // Pack and Unpack are like Wrap and Unwrap, but also encode and decode a struct that has Fields()
+  // (base/fields.h).
   std::string Pack(const auto& value) const { return Wrap(Encode(value)); }
   template <typename T>
   Result<T> Unpack(std::string_view bytes) const {

@@ -189,9 +189,10 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
   return {};
 }
 
-// Restarts the process after a snapshot has failed to load. The node cannot continue, because the old keyspace is gone
-// and the log refers to the snapshot. After a transient error, the restart loads the snapshot again. A corrupt
-// checkpoint is renamed first, so that the restart finds damage, which the leader repairs.
+// Restarts the process after a snapshot has failed to load. The node cannot continue, because the
+// old keyspace is gone and the log refers to the snapshot. After a transient error, the restart
+// loads the snapshot again. A corrupt checkpoint is renamed first, so that the restart finds
+// damage, which the leader repairs.
 void SnapshotKeeper::RestartUnloaded(StateStore& store, const Status& error) const {
   KIWI_LOG(kError, "cannot load a snapshot that has passed its check state={} error=\"{}\"",
            store.name(), error.ToString());

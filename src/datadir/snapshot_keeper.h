@@ -1,6 +1,6 @@
-// The state machine's side of Raft snapshots: reads the last checkpoint for sending, stores an incoming snapshot in a
-// new state directory (a raft::SnapshotStage), and installs it. The switch to that directory becomes durable when the
-// log records its name (raft::LogBatch::state_dir).
+// The state machine's side of Raft snapshots: reads the last checkpoint for sending, stores an
+// incoming snapshot in a new state directory (a raft::SnapshotStage), and installs it. The switch
+// to that directory becomes durable when the log records its name (raft::LogBatch::state_dir).
 #pragma once
 
 #include <atomic>
@@ -27,8 +27,8 @@ struct SnapshotKeeperOptions {
   std::function<void()> restart_now;
 };
 
-// Thread-safe. Must outlive the SnapshotReader and SnapshotStage objects that it returns, each of which belongs to one
-// thread at a time.
+// Thread-safe. Must outlive the SnapshotReader and SnapshotStage objects that it returns, each of
+// which belongs to one thread at a time.
 class SnapshotKeeper {
  public:
   // The keyspace and its checkpointer, which uses the store's files, must outlive the keeper.
@@ -41,7 +41,8 @@ class SnapshotKeeper {
     std::unique_ptr<keyspace::CheckpointFile> file;
     CheckpointHost host;
   };
-  // Returns kUnavailable if there is no checkpoint yet, or if this node's data are known to differ from the cluster's.
+  // Returns kUnavailable if there is no checkpoint yet, or if this node's data are known to differ
+  // from the cluster's.
   Result<Checkpoint> OpenCheckpoint() const;
 
   // See raft::StateMachine.
@@ -50,23 +51,25 @@ class SnapshotKeeper {
   Status InstallSnapshot(raft::SnapshotStage& stage);
   // Makes running and later calls of SnapshotStage::Finish return kAborted soon. Call at shutdown.
   void CancelStaging() { cancelled_.store(true); }
-  // Returns true while a SnapshotStage from StageSnapshot exists, that is, while a snapshot is being received.
+  // Returns true while a SnapshotStage from StageSnapshot exists, that is, while a snapshot is
+  // being received.
   bool staging() const { return staging_.load(); }
   // Works like OpenSnapshot, but returns the stored bytes, which may be encrypted. A snapshot is
   // always plain, because its receiver has keys of its own.
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Data are disputed if they differ from a peer's, but may be the right ones. OpenCheckpoint then succeeds although
-  // the state is marked as diverged, so that a backup can be taken. Such data must not be sent to peers.
+  // Data are disputed if they differ from a peer's, but may be the right ones. OpenCheckpoint then
+  // succeeds although the state is marked as diverged, so that a backup can be taken. Such data
+  // must not be sent to peers.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
   uint64_t disk_bytes() const { return store()->disk_bytes(); }  // size of the checkpoint
   // See StateStore::CheckFolder.
   Status CheckFolder() const KIWI_EXCLUDES(mu_);
-  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The scrubber then verifies
-  // its blocks at once, because the sender does not.
+  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The
+  // scrubber then verifies its blocks at once, because the sender does not.
   bool TakeOffered() { return offered_.exchange(false); }
 
  private:

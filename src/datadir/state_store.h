@@ -1,7 +1,8 @@
 // The state directories, which hold checkpoints.
 //
-// A new node uses the directory `state`. A snapshot from another node is received into `state-<16 hex digits>`, and the
-// log records this name when the snapshot replaces the state. Names are never reused.
+// A new node uses the directory `state`. A snapshot from another node is received into `state-<16
+// hex digits>`, and the log records this name when the snapshot replaces the state. Names are never
+// reused.
 #pragma once
 
 #include <atomic>
@@ -78,7 +79,8 @@ class StateStore {
 
   // The files that hold checkpoints, encrypted if the keyring has a key.
   storage::Files& files() { return *files_; }
-  // Like files(), but binds encrypted files to `role` instead of kCheckpoint. The result must not outlive the store.
+  // Like files(), but binds encrypted files to `role` instead of kCheckpoint. The result must not
+  // outlive the store.
   std::unique_ptr<storage::Files> FilesFor(storage::FileRole role) const;
   uint64_t disk_bytes() const;  // size of the checkpoint
   // Creates the folder again if it was deleted.
@@ -96,8 +98,8 @@ class StateStore {
   void SetDiverged(bool on) { diverged_.store(on); }
   // Creates or removes the file kDivergedName, to match diverged().
   Status SyncDiverged() KIWI_EXCLUDES(mark_mu_);
-  // Preserves a diverged checkpoint for analysis by hard-linking it into the data directory, where it replaces any
-  // earlier one. Returns the link's path.
+  // Preserves a diverged checkpoint for analysis by hard-linking it into the data directory, where
+  // it replaces any earlier one. Returns the link's path.
   Result<std::string> KeepEvidence() const;
 
  private:

@@ -30,12 +30,14 @@ class Access {
   }
   uint32_t bits() const { return bits_; }
 
-  // Returns the seconds since the last access, modulo 194 days. An access in the future (clock skew) gives 0.
+  // Returns the seconds since the last access, modulo 194 days. An access in the future (clock
+  // skew) gives 0.
   uint32_t IdleSeconds(uint32_t now_s) const {
     const uint32_t idle = (now_s - bits_) & kSecondMask;
     return bits_ == 0 || idle > kIdleMax ? 0 : idle;
   }
-  // Returns the LFU counter. As in Redis, it grows with the logarithm of the accesses, and decays with idle time.
+  // Returns the LFU counter. As in Redis, it grows with the logarithm of the accesses, and decays
+  // with idle time.
   uint8_t Frequency(uint32_t now_s, const FrequencyScale& scale) const {
     const auto frequency = static_cast<uint8_t>(bits_ >> kSecondBits);
     if (scale.decay_minutes == 0) return frequency;
@@ -56,8 +58,9 @@ class Access {
     return Access(now_s, frequency);
   }
 
-  // Returns the state after one more use. The lrfu eviction policies store a count of up to seven uses in the bits
-  // of the LFU counter. After the first use, at most one use per second is counted.
+  // Returns the state after one more use. The lrfu eviction policies store a count of up to seven
+  // uses in the bits of the LFU counter. After the first use, at most one use per second is
+  // counted.
   Access Used(uint32_t now_s) const {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));

@@ -94,7 +94,8 @@ Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> 
   uint64_t size = 0;
   if (!in.GetVarint(&size) || size == 0 || size > UINT32_MAX) return nullptr;
   auto blob = std::make_unique<Blob>(home);
-  // The size is only a claim, so memory grows with the bytes that have arrived. Large steps keep the copying small.
+  // The size is only a claim, so memory grows with the bytes that have arrived. Large steps keep
+  // the copying small.
   while (blob->size_ < size) {
     const size_t loaded = blob->size_;
     blob->Resize(std::min<size_t>(size, std::max(8 * loaded, size_t{1} << 20)), /*exact=*/true);

@@ -21,8 +21,8 @@ class Blob final : public PiecedBody {
   std::string_view bytes() const { return {data_, size_}; }
   size_t size() const override { return size_; }
 
-  // Resizes the blob, keeping existing bytes; new ones are undefined. With `exact`, leaves no spare capacity.
-  // Otherwise growth is amortised O(1).
+  // Resizes the blob, keeping existing bytes; new ones are undefined. With `exact`, leaves no spare
+  // capacity. Otherwise growth is amortised O(1).
   void Resize(size_t size, bool exact);
   // Call before changing [offset, offset + size). The range may extend past the end.
   void WillChange(size_t offset, size_t size);
@@ -30,8 +30,8 @@ class Blob final : public PiecedBody {
     memo_.store(kNoMemo, std::memory_order_relaxed);
     return data_;
   }
-  // Returns compute(bytes()), and caches the result until the bytes change. Used only for the cardinality of a
-  // HyperLogLog. Requires the blob's stripe lock, at least shared.
+  // Returns compute(bytes()), and caches the result until the bytes change. Used only for the
+  // cardinality of a HyperLogLog. Requires the blob's stripe lock, at least shared.
   std::optional<int64_t> Memoize(
       FunctionRef<std::optional<int64_t>(std::string_view)> compute) const;
 

@@ -15,7 +15,8 @@ namespace kiwi::keyspace {
 class FieldExpiries;
 class Keyspace;
 
-// Defragmentation callback. Returns `block` if it can stay; otherwise copies it, frees it and returns the copy.
+// Defragmentation callback. Returns `block` if it can stay; otherwise copies it, frees it and
+// returns the copy.
 using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 
 // A point-in-time image of a value.
@@ -36,8 +37,8 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // Returns the stripe that guards the body. A move to another stripe holds both stripes exclusively, so the
-  // result stays valid while the caller holds the returned stripe.
+  // Returns the stripe that guards the body. A move to another stripe holds both stripes
+  // exclusively, so the result stays valid while the caller holds the returned stripe.
   int home() const { return home_.load(std::memory_order_acquire); }
   void set_home(int stripe) {
     home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
@@ -46,18 +47,20 @@ class Body {
   virtual size_t memory_bytes() const = 0;
   // Returns the number of elements, or of bytes for a Blob. The result is equal on all nodes.
   virtual size_t size() const = 0;
-  // Returns the approximate number of allocations, which decides whether the body is freed in the background.
+  // Returns the approximate number of allocations, which decides whether the body is freed in the
+  // background.
   virtual size_t allocation_count() const = 0;
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
-  // Passes a few dozen allocations to `move`, starting at element `first`. Returns the element to continue from,
-  // or 0 at the end. Requires the stripe, exclusively, and a body that is not shared.
+  // Passes a few dozen allocations to `move`, starting at element `first`. Returns the element to
+  // continue from, or 0 at the end. Requires the stripe, exclusively, and a body that is not
+  // shared.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
-  // Looking up an element takes several dependent cache misses, so call Prefetch once for each step in [0,
-  // kPrefetchSteps). Each step loads the memory that the next one reads, and the last loads the element.
-  // `element_hash` is seeded with the keyspace's seed.
+  // Looking up an element takes several dependent cache misses, so call Prefetch once for each step
+  // in [0, kPrefetchSteps). Each step loads the memory that the next one reads, and the last loads
+  // the element. `element_hash` is seeded with the keyspace's seed.
   static constexpr int kPrefetchSteps = 3;
   virtual void Prefetch(uint64_t /*element_hash*/, int /*step*/) const {}
 
@@ -117,7 +120,8 @@ class PiecedBody : public Body {
  private:
   friend class BodyCursor;
   void NotifyCursors(size_t piece);
-  // Linked list of open cursors. Changing it requires the body's stripe lock (shared) and Impl::cursors_mu.
+  // Linked list of open cursors. Changing it requires the body's stripe lock (shared) and
+  // Impl::cursors_mu.
   BodyCursor* cursors_ = nullptr;
 };
 

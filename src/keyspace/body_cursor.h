@@ -24,8 +24,8 @@ namespace kiwi::keyspace {
 // Used by one thread, which must hold no stripe except during construction.
 class BodyCursor {
  public:
-  // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's stripe during this
-  // call. The keyspace outlives the cursor.
+  // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's
+  // stripe during this call. The keyspace outlives the cursor.
   BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
   ~BodyCursor();  // Briefly takes the body's stripe, shared.
   BodyCursor(const BodyCursor&) = delete;
@@ -35,8 +35,9 @@ class BodyCursor {
   void PieceChanging(size_t piece);
 
  protected:
-  // Visits up to `count` more pieces while holding the body's stripe. `kept` is the image that was saved before the
-  // piece changed, or null if the piece is unchanged. Returns false if no piece was left to visit.
+  // Visits up to `count` more pieces while holding the body's stripe. `kept` is the image that was
+  // saved before the piece changed, or null if the piece is unchanged. Returns false if no piece
+  // was left to visit.
   bool Pass(size_t count, FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit);
   const PiecedBody& body() const { return body_; }
 

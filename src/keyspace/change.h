@@ -31,13 +31,14 @@ struct Cause {
   mutable std::array<KeyEvent, 2> reported = {};  // keyspace events of the next change
   mutable ChangeListener* at_end = nullptr;       // its OnCommandDone is called after the handler
   mutable uint64_t last_key = 0;                  // hash of the last key that the command changed
-  // Non-null while Keyspace::FollowCommands is on. A handler whose result does not follow from its arguments
-  // adds deterministic commands with the same effect here.
+  // Non-null while Keyspace::FollowCommands is on. A handler whose result does not follow from its
+  // arguments adds deterministic commands with the same effect here.
   std::vector<std::vector<std::string>>* effects = nullptr;
   mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
 };
 
-// Describes one changed key. Its views and pointers are valid only during ChangeListener::OnKeyChanged.
+// Describes one changed key. Its views and pointers are valid only during
+// ChangeListener::OnKeyChanged.
 struct KeyChange {
   int db = 0;
   std::string_view key;
@@ -65,12 +66,15 @@ class ChangeListener {
   virtual void OnKeyChanged(const KeyChange& change) = 0;
   // An expired key was removed. It was already invisible, so this does not count as a change.
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
-  // A hash was removed because all its fields had expired. This does not count as a change of the key.
+  // A hash was removed because all its fields had expired. This does not count as a change of the
+  // key.
   virtual void OnHashExpired(int db, std::string_view key) { OnKeyExpired(db, key); }
-  // A command removed expired fields from a hash that is still live. OnKeyChanged follows for the same key.
+  // A command removed expired fields from a hash that is still live. OnKeyChanged follows for the
+  // same key.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,
                                const ExpiredFields& /*fields*/) {}
-  // Called after the handler if Cause::at_end is this listener. The command's stripes in `db` are still held.
+  // Called after the handler if Cause::at_end is this listener. The command's stripes in `db` are
+  // still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
   // A command, a transaction or a script was applied as a whole.
   virtual void OnRecordApplied() {}
@@ -78,16 +82,17 @@ class ChangeListener {
   virtual void OnContentsReplaced() {}
   // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
-  // The entry being applied publishes a Pub/Sub message. Each node delivers it to its own subscribers, but only
-  // after the earlier messages that `barrier` stands for (see PubsubView::Barrier).
+  // The entry being applied publishes a Pub/Sub message. Each node delivers it to its own
+  // subscribers, but only after the earlier messages that `barrier` stands for (see
+  // PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/, uint64_t /*barrier*/) {}
   // All changes of a log entry or snapshot have been reported. No stripe is held.
   virtual void OnEntryApplied() {}
 };
 
-// Wraps one call of a command handler by the applier or a script. Changes made through db() carry `cause`. The
-// destructor calls OnCommandDone on Cause::at_end, if that is set.
+// Wraps one call of a command handler by the applier or a script. Changes made through db() carry
+// `cause`. The destructor calls OnCommandDone on Cause::at_end, if that is set.
 class CommandCall {
  public:
   // `access` comes from the log entry, or from the read command that runs the script.
@@ -108,14 +113,15 @@ class CommandCall {
 // node, and not replicated.
 class SlotWatch {
  public:
-  // The applier calls the listener for writes to any slot, while it holds their stripes exclusively. The listener
-  // must take no stripe lock.
+  // The applier calls the listener for writes to any slot, while it holds their stripes
+  // exclusively. The listener must take no stripe lock.
   class Listener {
    public:
     virtual ~Listener() = default;
-    // Called before and after the handler of a write. db.access().cause names the command and collects its effects.
-    // A script gets one pair of calls around the pairs for its own writes. `complete` is false if the write may
-    // have been cut short by its budget (commands/core/budget.h).
+    // Called before and after the handler of a write. db.access().cause names the command and
+    // collects its effects. A script gets one pair of calls around the pairs for its own writes.
+    // `complete` is false if the write may have been cut short by its budget
+    // (commands/core/budget.h).
     virtual void BeginWrite(const Db& db) = 0;
     virtual void EndWrite(const Db& db, bool complete) = 0;
     // The key was changed, or removed because it had expired.
@@ -135,7 +141,8 @@ class SlotWatch {
   std::atomic<Listener*> listener_{nullptr};
 };
 
-// Returns true if a Db::Scan that has returned `cursor` is already past the position of `key` in scan order.
+// Returns true if a Db::Scan that has returned `cursor` is already past the position of `key` in
+// scan order.
 bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key);
 
 }  // namespace kiwi::keyspace

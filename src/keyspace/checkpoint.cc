@@ -44,7 +44,8 @@ class CheckpointWriter final : public ObjectSaver {
   Status Run(const CheckpointPace& pace);
   // Makes a running Run end soon with kAborted. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
-  // Detaches from the keyspace so that another writer can take over. Requires all stripes, exclusively, and no Run.
+  // Detaches from the keyspace so that another writer can take over. Requires all stripes,
+  // exclusively, and no Run.
   void Detach();
 
   // See Checkpointer::FallsBehind.
@@ -86,14 +87,15 @@ class CheckpointWriter final : public ObjectSaver {
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
   Status WriteWalked() KIWI_EXCLUDES(write_mu_);
-  // Writes the oldest element of portions_, if there is one. Never writes large_, which only the thread in Run
-  // does.
+  // Writes the oldest element of portions_, if there is one. Never writes large_, which only the
+  // thread in Run does.
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
-  // Pauses for as long as `pace_` asks. Meanwhile, writes each element of portions_ that has filled up.
+  // Pauses for as long as `pace_` asks. Meanwhile, writes each element of portions_ that has filled
+  // up.
   Status KeepPace() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   void Forget();
 
@@ -138,7 +140,8 @@ class CheckpointWriter final : public ObjectSaver {
 
 namespace {
 
-// The applier may be waiting for the stripe that the writer holds, so the writer unlocks it at either limit.
+// The applier may be waiting for the stripe that the writer holds, so the writer unlocks it at
+// either limit.
 constexpr int kLeavesPerHold = 32;
 constexpr size_t kBytesPerHold = 32 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as images.
@@ -225,9 +228,10 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   }
 }
 
-// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion itself if it
-// can, because the writer's thread may be waiting for the applier's stripe. It polls write_mu_ instead of
-// blocking, because the writer's thread could keep re-acquiring the mutex until the queue is empty.
+// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion
+// itself if it can, because the writer's thread may be waiting for the applier's stripe. It polls
+// write_mu_ instead of blocking, because the writer's thread could keep re-acquiring the mutex
+// until the queue is empty.
 void CheckpointWriter::ShrinkQueue() {
   while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
     if (!write_mu_.TryLock()) {
@@ -295,8 +299,8 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
   pace_ = pace;
   const Status status = Write();
   active_.store(false, std::memory_order_release);
-  // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for it. Otherwise
-  // the old value could stay in the queue and end up in the next checkpoint.
+  // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for
+  // it. Otherwise the old value could stay in the queue and end up in the next checkpoint.
   for (int stripe = 0; stripe < kStripeCount && !status.ok(); ++stripe) {
     const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
   }
@@ -511,14 +515,14 @@ void CheckpointWriter::Forget() {
 
 namespace {
 
-// Replaces every database with an empty one. The caller holds all stripes exclusively. A database that a KeyCursor
-// still reads is freed when that cursor ends.
+// Replaces every database with an empty one. The caller holds all stripes exclusively. A database
+// that a KeyCursor still reads is freed when that cursor ends.
 void FreeAllKeys(Keyspace::Impl& keyspace) {
   for (std::shared_ptr<Database>& database : keyspace.databases) {
     database = std::make_shared<Database>(keyspace.next_database_id++);
   }
-  // Return the freed pages to the kernel. The allocator would keep them in the arenas of other threads, where the
-  // loader threads cannot reuse them.
+  // Return the freed pages to the kernel. The allocator would keep them in the arenas of other
+  // threads, where the loader threads cannot reuse them.
   ReleaseFreeMemory();
 }
 
@@ -641,7 +645,8 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
 
-  // The old writer may keep the old keys alive, so it is destroyed before the load, with no stripe held.
+  // The old writer may keep the old keys alive, so it is destroyed before the load, with no stripe
+  // held.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
     const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);

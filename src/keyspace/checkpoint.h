@@ -22,13 +22,14 @@ struct CheckpointMeta {
 
 struct CheckpointOptions {
   size_t written_together_bytes = 256 << 10;  // approximate size of one write
-  // Limit for the queue of old values, which the applier saves for the checkpoint before it changes them. Above the
-  // limit, the applier writes the queue to the file itself.
+  // Limit for the queue of old values, which the applier saves for the checkpoint before it changes
+  // them. Above the limit, the applier writes the queue to the file itself.
   size_t queue_bytes_max = 64 << 20;
 };
 
-// Throttles a checkpoint. Called after each portion with the uncompressed bytes saved so far; returns the nanoseconds
-// to pause. During a pause, the checkpoint still writes the old values that the applier has queued.
+// Throttles a checkpoint. Called after each portion with the uncompressed bytes saved so far;
+// returns the nanoseconds to pause. During a pause, the checkpoint still writes the old values that
+// the applier has queued.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class Checkpointer {
@@ -56,16 +57,17 @@ class Checkpointer {
   // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.
   void Cancel();
 
-  // Returns true if the queue of old values exceeds a quarter of queue_bytes_max, so that applying a write may soon
-  // wait for the disk. A thread that must not block should then let another thread apply. Cheap. Must not run
-  // concurrently with TakeOver.
+  // Returns true if the queue of old values exceeds a quarter of queue_bytes_max, so that applying
+  // a write may soon wait for the disk. A thread that must not block should then let another thread
+  // apply. Cheap. Must not run concurrently with TakeOver.
   bool FallsBehind() const;
 
-  // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s files.
-  // Frees all old keys before it calls `load`, which may fill `next`, so old and new keys are never in memory
-  // together. All stripes stay locked meanwhile, so readers wait. No mutation and no Begin may run concurrently.
-  // A checkpoint that has begun is abandoned: its Run returns kAborted. On return, nothing uses the old files,
-  // and `next` and its keyspace may only be destroyed.
+  // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s
+  // files. Frees all old keys before it calls `load`, which may fill `next`, so old and new keys
+  // are never in memory together. All stripes stay locked meanwhile, so readers wait. No mutation
+  // and no Begin may run concurrently. A checkpoint that has begun is abandoned: its Run returns
+  // kAborted. On return, nothing uses the old files, and `next` and its keyspace may only be
+  // destroyed.
   void TakeOver(Checkpointer& next, FunctionRef<void()> load = [] {});
 
   struct Progress {

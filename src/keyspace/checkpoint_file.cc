@@ -52,7 +52,8 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that was introduced after the checkpoint was written is missing here, and keeps its default.
+  // A setting that was introduced after the checkpoint was written is missing here, and keeps its
+  // default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {
@@ -156,11 +157,13 @@ Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin
 
 namespace {
 
-// Far above the size of any real block. Limits the memory that a damaged header can make a reader allocate.
+// Far above the size of any real block. Limits the memory that a damaged header can make a reader
+// allocate.
 constexpr uint32_t kContentsBytesMax = 64 << 20;
 // Smaller blocks are not worth compressing.
 constexpr size_t kCompressedBytesMin = 512;
-// After a block fails to compress, the next blocks of its kind, this many, are stored without trying.
+// After a block fails to compress, the next blocks of its kind, this many, are stored without
+// trying.
 constexpr int kSkipIncompressible = 7;
 
 std::string EncodeHeader(const BlockHeader& header) {
@@ -218,7 +221,8 @@ Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view s
           "block " + std::to_string(header.number) + " cannot be decompressed"};
 }
 
-// Decodes the first block. Its checksum is computed with id 0, because the file's real id is inside this block.
+// Decodes the first block. Its checksum is computed with id 0, because the file's real id is inside
+// this block.
 Status DecodeMetaBlock(const BlockHeader& header, std::string_view stored, StoredMeta* meta) {
   if (header.kind != BlockKind::kMeta || header.number != 0) {
     return {StatusCode::kCorruption, "not a checkpoint"};
@@ -330,7 +334,8 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
 
 Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   std::vector<Run> runs;
-  // 1 + index in `runs` of the latest large value or upload. Other blocks may lie between its blocks.
+  // 1 + index in `runs` of the latest large value or upload. Other blocks may lie between its
+  // blocks.
   size_t large = 0;
   bool ended = false;
   uint32_t number = 0;

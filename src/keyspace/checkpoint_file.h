@@ -41,7 +41,8 @@ struct StoredMeta {
   ChecksumSample checksum = {};
   bool has_expiring_fields = false;  // A field of some hash has a time to live.
 
-  // Lists the fields for base/fields.h. EncodeMeta writes the id and the settings separately, before them.
+  // Lists the fields for base/fields.h. EncodeMeta writes the id and the settings separately,
+  // before them.
   static auto Fields(auto& m) {
     return std::tie(m.applied_index, m.options.hash_seed, m.options.settled, m.databases, m.host,
                     m.checksum, m.has_expiring_fields);
@@ -49,7 +50,8 @@ struct StoredMeta {
 };
 
 std::string EncodeMeta(const StoredMeta& meta);
-// Returns kCorruption if `in` is malformed, and kSerialization if its format version or a setting is unknown.
+// Returns kCorruption if `in` is malformed, and kSerialization if its format version or a setting
+// is unknown.
 Status DecodeMeta(std::string_view in, StoredMeta* meta);
 
 // --- pages ---
@@ -66,8 +68,8 @@ void AppendObjectHead(const Object& object, std::string* out);
 // Returns false if the head is malformed or has an unknown type.
 bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 
-// Follows the object's head and the value's size in a kValues block if the value is stored inside its Object, and
-// not in a Body.
+// Follows the object's head and the value's size in a kValues block if the value is stored inside
+// its Object, and not in a Body.
 inline constexpr std::string_view kValueInside = "\x01";
 
 struct PageHead {
@@ -79,9 +81,9 @@ struct PageHead {
 };
 // Appends a page of the objects that have inline values. Appends nothing if there are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
-// Consumes one page. Calls `begin` with its head, then `visit` for each object, with views into the input. An
-// object with a malformed value goes to `malformed_value` instead. Returns kCorruption, or the first error of a
-// callback.
+// Consumes one page. Calls `begin` with its head, then `visit` for each object, with views into the
+// input. An object with a malformed value goes to `malformed_value` instead. Returns kCorruption,
+// or the first error of a callback.
 Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin,
                 FunctionRef<Status(const ObjectHead&, std::string_view value)> visit,
                 FunctionRef<Status(const ObjectHead&)> malformed_value);
@@ -125,7 +127,8 @@ class BlockWriter {
   BlockWriter(std::unique_ptr<storage::FileWriter> file, uint64_t id)
       : file_(std::move(file)), id_(id) {}
 
-  // Appends `contents` in as many blocks as needed. With `continues`, they extend the last block of this kind.
+  // Appends `contents` in as many blocks as needed. With `continues`, they extend the last block of
+  // this kind.
   Status Append(BlockKind kind, std::string_view contents, bool continues = false);
   Status Sync() { return file_->Sync(); }
   Status SyncPart() { return file_->SyncPart(); }
@@ -182,7 +185,8 @@ class CheckpointFile {
   StoredMeta meta_;
 };
 
-// Stores a checkpoint that arrives block by block, such as a snapshot from the leader. Not thread-safe.
+// Stores a checkpoint that arrives block by block, such as a snapshot from the leader. Not
+// thread-safe.
 class CheckpointCopy {
  public:
   explicit CheckpointCopy(storage::Files* files) : files_(*files) {}

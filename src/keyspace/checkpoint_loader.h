@@ -31,8 +31,8 @@ class CheckpointLoader {
   CheckpointLoader(Keyspace* keyspace, const CheckpointFile* file)
       : keyspace_(*keyspace), impl_(keyspace->impl()), file_(*file) {}
 
-  // Makes loading leave out unloadable keys and append them to `*dropped`, instead of failing at the
-  // first. Loading then uses one thread.
+  // Makes loading leave out unloadable keys and append them to `*dropped`, instead of failing at
+  // the first. Loading then uses one thread.
   void DropUnloadable(std::vector<UnloadableKey>* dropped) { dropped_ = dropped; }
 
   // After an error, the keyspace is partly filled and may only be destroyed.
@@ -44,7 +44,8 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
-  // Loads a run of blocks that holds no keys: the ModifiedCells of WATCH, scripts, an upload or records.
+  // Loads a run of blocks that holds no keys: the ModifiedCells of WATCH, scripts, an upload or
+  // records.
   Status LoadOther(const CheckpointFile::Run& run);
   Status LoadCells(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
@@ -55,12 +56,12 @@ class CheckpointLoader {
   // Calls `load` repeatedly until the run's bytes are used up. Each call consumes one value.
   Status ReadValues(const CheckpointFile::Run& run, FunctionRef<Status(ValueSource&)> load) const;
   Status LoadValue(ValueSource& in);
-  // These load an object with an inline value (LoadInside) or a Body (LoadBeside). They return null if the value is
-  // malformed.
+  // These load an object with an inline value (LoadInside) or a Body (LoadBeside). They return null
+  // if the value is malformed.
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
-  // Returns null if the value is malformed. `size` is nullopt if the value extends to the end of its run of blocks.
-  // After DropUnloadable, `in` is advanced past a malformed value too.
+  // Returns null if the value is malformed. `size` is nullopt if the value extends to the end of
+  // its run of blocks. After DropUnloadable, `in` is advanced past a malformed value too.
   Body* LoadBody(const ObjectHead& head, std::optional<uint64_t> size, ValueSource& in) const;
   Status OnUnloadable(uint64_t database, const ObjectHead& head);
   // Adds the number of keys in each database to `*keys`.

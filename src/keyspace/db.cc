@@ -92,7 +92,8 @@ void Db::NoteExpired(std::string_view key) const {
 }
 
 void Db::NoteField(const Object& hash, int64_t expire_at_ms) const {
-  // A field that had expired by the last log entry already reads as missing, so it need not be reported.
+  // A field that had expired by the last log entry already reads as missing, so it need not be
+  // reported.
   if (access_.due == nullptr || expire_at_ms == kNoExpiry || expire_at_ms <= access_.now_ms) return;
   access_.due->Met(index_, hash.key(), expire_at_ms, access_.now_ms);
 }
@@ -213,7 +214,8 @@ auto SumOverStripes(const Database& database, Field field) {
   return sum;
 }
 
-// Visits each non-empty stripe of `db`, with the mask of its hidden slots, until `visit` returns false.
+// Visits each non-empty stripe of `db`, with the mask of its hidden slots, until `visit` returns
+// false.
 template <typename Visit>
 void ForEachStripe(Keyspace::Impl& impl, int db, Visit visit) {
   for (int i = 0; i < kStripeCount; ++i) {
@@ -244,7 +246,8 @@ uint64_t Db::expiring_hashes() const {
                         [](const DbStripe& s) { return s.expiring_hashes(); });
 }
 
-// The average includes keys of hidden slots, because expiry times are summed per stripe, not per slot.
+// The average includes keys of hidden slots, because expiry times are summed per stripe, not per
+// slot.
 int64_t Db::average_ttl_ms() const {
   if (expiring_size() == 0) return 0;
   const uint64_t n = SumOverStripes(keyspace_.impl().database(index_),
@@ -268,7 +271,8 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// Marks the keys of `contents` as modified in this database, for WATCH. If they are too many, raises *floor instead.
+// Marks the keys of `contents` as modified in this database, for WATCH. If they are too many,
+// raises *floor instead.
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
   if (contents.size() > kNoteEachMax) {
@@ -361,8 +365,8 @@ const Object* Db::FirstKey() const {
   return first;
 }
 
-// Where a call stops must not depend on leaf boundaries, because the same keys may be split into different leaves
-// on different nodes.
+// Where a call stops must not depend on leaf boundaries, because the same keys may be split into
+// different leaves on different nodes.
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);
@@ -385,8 +389,8 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
       const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
-      // Stop only between positions: keys that share a position have the same cursor, so one call must visit them
-      // all.
+      // Stop only between positions: keys that share a position have the same cursor, so one call
+      // must visit them all.
       if (full() && position() != last) {
         next = position();
         return false;

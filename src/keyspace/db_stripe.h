@@ -25,7 +25,8 @@ namespace kiwi::keyspace {
 class ObjectSaver {
  public:
   virtual ~ObjectSaver() = default;
-  // The applier is about to change the object, and holds its stripe exclusively. May wait for the disk.
+  // The applier is about to change the object, and holds its stripe exclusively. May wait for the
+  // disk.
   virtual void SaveObject(uint32_t database_id, const Object& object) = 0;
 };
 
@@ -37,7 +38,8 @@ struct CheckpointHook {
 
 class DbStripe {
  public:
-  // State shared by the DbStripes that have the same stripe index, one per database. Its pointers outlive them.
+  // State shared by the DbStripes that have the same stripe index, one per database. Its pointers
+  // outlive them.
   struct Shared {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
@@ -64,14 +66,16 @@ class DbStripe {
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
   // Call after an object's expiry changed in place. Either time may be kNoExpiry.
   void ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms);
-  // Call UntrackFields before, and TrackFields after, an in-place change to the expiry times of fields.
+  // Call UntrackFields before, and TrackFields after, an in-place change to the expiry times of
+  // fields.
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
   // Installs a leaf from a checkpoint. Returns false if it overlaps another.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
-  // Attaches this DbStripe to another keyspace, which must have the same seed. The caller transfers the byte count.
+  // Attaches this DbStripe to another keyspace, which must have the same seed. The caller transfers
+  // the byte count.
   void MoveTo(const Shared& shared);
 
   // --- reads ---
@@ -83,8 +87,8 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
-  // Counts all keys, or with `expiring` those with a time to live. Here and below, the slots in `without` are
-  // skipped.
+  // Counts all keys, or with `expiring` those with a time to live. Here and below, the slots in
+  // `without` are skipped.
   uint64_t Count(bool expiring, const SlotMask& without) const;
   // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
   // return false, when `visit` returns false.
@@ -104,7 +108,8 @@ class DbStripe {
   uint64_t KeysIn(size_t slot, bool expiring) const {
     return expiring ? slot_expiring_[slot] : tables_[slot].count();
   }
-  // Resets the leaf's unsaved marks if a checkpoint has begun since they were set. Call before changing the leaf.
+  // Resets the leaf's unsaved marks if a checkpoint has begun since they were set. Call before
+  // changing the leaf.
   void UpdateMarks(Leaf& leaf);
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);
@@ -118,7 +123,8 @@ class DbStripe {
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
   std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // with this object's size, sums to bytes_
-  // For each slot, a lower bound on its expiry times, as in Leaf::min_due. Null until a key or field gets one.
+  // For each slot, a lower bound on its expiry times, as in Leaf::min_due. Null until a key or
+  // field gets one.
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;
   std::array<SlotTable, kSlotsPerStripe> tables_;
 };

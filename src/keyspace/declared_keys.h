@@ -1,4 +1,5 @@
-// Lets debug builds assert that a command touches only its declared keys, which are those that the ACL checked.
+// Lets debug builds assert that a command touches only its declared keys, which are those that the
+// ACL checked.
 #pragma once
 
 #include <algorithm>
@@ -9,8 +10,8 @@
 
 namespace kiwi::keyspace {
 
-// While a DeclaredKeys lives, its thread may look up and change only the given keys. Scopes nest, and
-// the innermost one applies.
+// While a DeclaredKeys lives, its thread may look up and change only the given keys. Scopes nest,
+// and the innermost one applies.
 class DeclaredKeys {
  public:
   using Keys = std::optional<std::vector<std::string_view>>;  // nullopt allows every key.

@@ -14,14 +14,15 @@ class Leaf;
 // Holds no pointer between steps, so the keyspace may change freely. Not thread-safe.
 class DefragCursor {
  public:
-  // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is locked. Returns
-  // false once all databases have been visited; the next call starts over. No log entry may be applied during the
-  // call, because the applier prefetches objects without taking locks.
+  // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is
+  // locked. Returns false once all databases have been visited; the next call starts over. No log
+  // entry may be applied during the call, because the applier prefetches objects without taking
+  // locks.
   bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:
-  // Passes the leaf's allocations to `move`, and decrements *left for each. Returns false if *left reaches 0 before
-  // the end of the leaf.
+  // Passes the leaf's allocations to `move`, and decrements *left for each. Returns false if *left
+  // reaches 0 before the end of the leaf.
   bool WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left);
 
   int db_ = 0;

@@ -1,13 +1,13 @@
 // Collects the keys that a read finds to have expired since the last log entry.
 //
-// Reads, like writes, decide expiry by AccessContext::now_ms, the replicated clock at the last log entry.
-// But time passes while nobody writes. A key that has expired since that entry must not be shown as alive,
-// because it is past its time. Nor may it be shown as gone, because a node with a slower clock could
-// still show it later. So the read records such keys here. The read's caller then drops the
-// result, deletes the keys through the log, and runs the read again.
+// Reads, like writes, decide expiry by AccessContext::now_ms, the replicated clock at the last log
+// entry. But time passes while nobody writes. A key that has expired since that entry must not be
+// shown as alive, because it is past its time. Nor may it be shown as gone, because a node with a
+// slower clock could still show it later. So the read records such keys here. The read's caller
+// then drops the result, deletes the keys through the log, and runs the read again.
 //
-// A hash is also recorded if one of its fields has expired. The deletion then keeps the hash, but its
-// log entry advances the replicated clock past the field's expiry.
+// A hash is also recorded if one of its fields has expired. The deletion then keeps the hash, but
+// its log entry advances the replicated clock past the field's expiry.
 #pragma once
 
 #include <cstddef>
@@ -38,13 +38,14 @@ class DueKeys {
   DueKeys(const DueKeys&) = delete;
   DueKeys& operator=(const DueKeys&) = delete;
 
-  // Returns the current time. The clock is read once, on first use, so a read without expiring keys skips it.
+  // Returns the current time. The clock is read once, on first use, so a read without expiring keys
+  // skips it.
   int64_t now_ms() {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;
   }
-  // Records the object if it has expired by now. Call it for each object that a read visits and that may expire.
-  // `entry_ms` is the time of the last log entry.
+  // Records the object if it has expired by now. Call it for each object that a read visits and
+  // that may expire. `entry_ms` is the time of the last log entry.
   void Met(int db, const Object& object, int64_t entry_ms) {
     const int64_t ends_at_ms = object.ends_at_ms();
     if (ends_at_ms != kNoExpiry) Met(db, object.key(), ends_at_ms, entry_ms);

@@ -36,9 +36,11 @@ class Edit {
   void AddBytes(int64_t delta) { stripe_->AddBytes(slot_, delta); }
   // Call right after an in-place change to the expiry times of the value's fields.
   void FieldExpiriesChanged();
-  // Adds the expired fields to the statistics, and reports them to the ChangeListener and the SlotWatch.
+  // Adds the expired fields to the statistics, and reports them to the ChangeListener and the
+  // SlotWatch.
   void ReportExpired(const ExpiredFields& fields);
-  // Returns true if ExpiredFields::names must be filled, because a replica or a keyspace notification needs them.
+  // Returns true if ExpiredFields::names must be filled, because a replica or a keyspace
+  // notification needs them.
   bool followed() const {
     return (cause_ != nullptr && cause_->effects != nullptr) ||
            (options().notify_keyspace_events & kSubkeyChannels) != 0;
@@ -58,7 +60,8 @@ class Edit {
   // Stores a packed collection, and keeps the time to live. A short block is stored inline with
   // `encoding`, and a long one in a Blob with `encoding` + 1.
   void PutBlock(Type type, uint8_t encoding, std::string_view block);
-  // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null. See Uploads::Adopt.
+  // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null. See
+  // Uploads::Adopt.
   Blob* AdoptUpload(std::string_view bytes) const { return impl_.uploads.Adopt(bytes); }
   // Changes the shape and the value's size. Keeps the common prefix of the value, and the body if
   // both shapes have one. The key must exist.

@@ -59,12 +59,13 @@ struct ModifiedFloors {
   uint64_t swapped = 0;  // applies to all keys, including missing ones
 };
 
-// The contents of a logical database. FLUSHDB replaces it by a new one with another id, and SWAPDB exchanges two,
-// so neither touches a key.
+// The contents of a logical database. FLUSHDB replaces it by a new one with another id, and SWAPDB
+// exchanges two, so neither touches a key.
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // never used again by this process
-  // Cursors to notify of created and removed keys. Changing the list requires all stripes (shared) and cursors_mu.
+  // Cursors to notify of created and removed keys. Changing the list requires all stripes (shared)
+  // and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
   std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };

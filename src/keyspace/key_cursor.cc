@@ -41,7 +41,8 @@ KeyCursor::KeyCursor(const Db& db, const KeyCursorLimits& limits)
   for (int stripe = 0; stripe < kStripeCount; ++stripe) {
     parts_[static_cast<size_t>(stripe)].hidden = keyspace_.slots().hidden(stripe);
   }
-  // DueKeys reads the clock on first use. Force that now, so that expiry is judged as of the cursor's creation.
+  // DueKeys reads the clock on first use. Force that now, so that expiry is judged as of the
+  // cursor's creation.
   if (access_.due != nullptr && db.expiring_size() + db.expiring_hashes() > 0)
     access_.due->now_ms();
   MutexLock lock(keyspace_.impl().cursors_mu);
@@ -74,7 +75,8 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
       if (!Visit(part, keys)) continue;
       part.frontier = kPassed;
     }
-    // With the frontier at kPassed, the applier adds no more notes, so they can be read without the lock.
+    // With the frontier at kPassed, the applier adds no more notes, so they can be read without the
+    // lock.
     for (const auto& [key, note] : part.notes) {
       if (note.existed && IsLive(key, note.expire_at_ms)) keys->Add(key);
     }
@@ -84,7 +86,8 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
   return keys->size() == 0 ? Step::kEnd : Step::kMore;
 }
 
-// Adds the next live keys of the current stripe to *keys, up to the limits. Returns true if the stripe is finished.
+// Adds the next live keys of the current stripe to *keys, up to the limits. Returns true if the
+// stripe is finished.
 bool KeyCursor::Visit(Part& part, KeyList* keys) {
   const DbStripe* stripe = database_->stripes[static_cast<size_t>(stripe_)].get();
   if (stripe == nullptr || stripe->count() == 0) return true;

@@ -6,9 +6,9 @@
 // not reached yet. The walk skips noted keys, and those that existed at the start are returned from
 // their notes instead.
 //
-// Changes to a key's value or expiry need no note. A write to an expired key removes it first, which leaves a
-// note. So a key without a note existed when the cursor was created, and was alive then if its current expiry
-// is after that moment.
+// Changes to a key's value or expiry need no note. A write to an expired key removes it first,
+// which leaves a note. So a key without a note existed when the cursor was created, and was alive
+// then if its current expiry is after that moment.
 #pragma once
 
 #include <array>
@@ -45,10 +45,12 @@ class KeyList {
 };
 
 struct KeyCursorLimits {
-  // Limits on the work per acquisition of a stripe lock. A leaf (up to 32 keys) is always visited whole.
+  // Limits on the work per acquisition of a stripe lock. A leaf (up to 32 keys) is always visited
+  // whole.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
-  // Limits on the keys that the cursor remembers as created or removed. Beyond them, Next returns kOverflow.
+  // Limits on the keys that the cursor remembers as created or removed. Beyond them, Next returns
+  // kOverflow.
   size_t noted_keys = 1 << 18;
   size_t noted_bytes = 32 << 20;
 };

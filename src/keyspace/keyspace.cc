@@ -162,7 +162,8 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
                   " keys, so databases stays at " + std::to_string(databases())};
     }
   }
-  // Lowering `databases` keeps the surplus ones, empty, because clients may still have them selected.
+  // Lowering `databases` keeps the surplus ones, empty, because clients may still have them
+  // selected.
   impl_->MakeDatabases(static_cast<size_t>(wanted.databases));
   impl_->StoreSettings(wanted);
   return {};
@@ -268,8 +269,8 @@ void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
 
 namespace {
 
-// Counts the keys that may be evicted. Keys in slots that this shard does not serve belong to a migration, and are
-// left out.
+// Counts the keys that may be evicted. Keys in slots that this shard does not serve belong to a
+// migration, and are left out.
 uint64_t EvictableKeys(Keyspace::Impl& impl, int db, int stripe, bool expiring) {
   const DbStripe* const keys = impl.FindStripe(db, stripe);
   return keys == nullptr ? 0 : keys->Count(expiring, impl.slots.unserved(stripe));
@@ -322,8 +323,9 @@ uint64_t Keyspace::background_frees() const { return impl_->lazy_free.freed(); }
 
 namespace {
 
-// Digests a value. With `with_times`, it covers when each hash field expires; otherwise only whether it does,
-// because the times refer to this cluster's replicated clock and differ between clusters.
+// Digests a value. With `with_times`, it covers when each hash field expires; otherwise only
+// whether it does, because the times refer to this cluster's replicated clock and differ between
+// clusters.
 Digest DigestOfValue(const Object& object, bool with_times) {
   Digest digest;
   RowOf(object.type()).digest(object, digest);

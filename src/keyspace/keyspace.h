@@ -74,8 +74,8 @@ struct LookupCounts {
   uint64_t misses = 0;
 };
 
-// The time and context of a command. A write uses the time of its own log entry. A read uses the time of
-// the last entry that it may see.
+// The time and context of a command. A write uses the time of its own log entry. A read uses the
+// time of the last entry that it may see.
 struct AccessContext {
   int64_t now_ms = 0;            // replicated clock; keys that expire at or before it are gone
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
@@ -113,7 +113,8 @@ class StripeLock {
   StripeLock(const StripeLock&) = delete;
   StripeLock& operator=(const StripeLock&) = delete;
 
-  // Returns false if the constructor, with MayBlock::kNo, found a stripe busy. No stripe is held then.
+  // Returns false if the constructor, with MayBlock::kNo, found a stripe busy. No stripe is held
+  // then.
   bool held() const { return held_; }
 
  private:
@@ -168,33 +169,36 @@ class Keyspace {
 
   // Call before the first command. The listener must outlive the last one.
   void SetChangeListener(ChangeListener* listener);
-  // While on, the ChangeListener gets OnCommandDone for every applied command, even one that changes nothing. A
-  // command that is running during this call may be reported only in part. Thread-safe.
+  // While on, the ChangeListener gets OnCommandDone for every applied command, even one that
+  // changes nothing. A command that is running during this call may be reported only in part.
+  // Thread-safe.
   void FollowCommands(bool on);
-  // The applier calls these. They forward to the matching method of the ChangeListener, if there is one.
+  // The applier calls these. They forward to the matching method of the ChangeListener, if there is
+  // one.
   void TellRecordApplied();
   void TellEntryApplied();
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
                      uint64_t barrier);
 
-  // Sets a callback that cursors run between their steps, through BetweenHolds, while their thread holds no stripe.
-  // Call this before the first read.
+  // Sets a callback that cursors run between their steps, through BetweenHolds, while their thread
+  // holds no stripe. Call this before the first read.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
   // Exchanges two databases (SWAPDB). All stripes held exclusively.
   void SwapDatabases(int a, int b, const AccessContext& access);
 
-  // Replaces this keyspace's data, seed, settings and ModifiedCells with those of `loaded`. WATCH stays exact,
-  // because the cells record when each key last changed. The old contents are freed in the background.
+  // Replaces this keyspace's data, seed, settings and ModifiedCells with those of `loaded`. WATCH
+  // stays exact, because the cells record when each key last changed. The old contents are freed in
+  // the background.
   //
   // Requires all stripes, exclusively, and no running checkpoint on either keyspace. `loaded` must
   // have no other user, and may only be destroyed afterwards.
   void TakeContents(Keyspace& loaded);
 
-  // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired fields,
-  // ordered by expiry time. It is nearly free if there are none. The caller holds the stripe, at
-  // least shared.
+  // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired
+  // fields, ordered by expiry time. It is nearly free if there are none. The caller holds the
+  // stripe, at least shared.
   struct ExpiredKey {
     int db;
     std::string key;
@@ -212,9 +216,11 @@ class Keyspace {
 
   // Bytes of all objects and tables, as accounted (for maxmemory and INFO). Any thread.
   uint64_t memory_bytes() const;
-  // Returns the number of key changes since the start. A command counts each of its keys once. Any thread.
+  // Returns the number of key changes since the start. A command counts each of its keys once. Any
+  // thread.
   uint64_t changes() const;
-  // These return how many keys and fields were removed since the start because they had expired. Any thread.
+  // These return how many keys and fields were removed since the start because they had expired.
+  // Any thread.
   uint64_t expired_keys() const;
   uint64_t expired_fields() const;
   void CountExpiredFields(uint64_t count);
@@ -257,25 +263,28 @@ class Db {
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
   bool HoldsExpired(std::string_view key) const;
-  // Record the key, or all keys, in access().due if they have expired, as a read of them would (due_keys.h).
-  // NoteAllExpired requires all stripes.
+  // Record the key, or all keys, in access().due if they have expired, as a read of them would
+  // (due_keys.h). NoteAllExpired requires all stripes.
   void NoteExpired(std::string_view key) const;
   void NoteAllExpired() const;
-  // Record the hash in access().due if a field that the read depends on has expired since the last log entry.
-  // NoteField checks one field's expiry time (or kNoExpiry), and NoteAllFields checks all fields.
+  // Record the hash in access().due if a field that the read depends on has expired since the last
+  // log entry. NoteField checks one field's expiry time (or kNoExpiry), and NoteAllFields checks
+  // all fields.
   void NoteField(const Object& hash, int64_t expire_at_ms) const;
   void NoteAllFields(const Object& object) const;
-  // For WATCH: returns true if the key was modified after the log index `since`, even if it has the same value
-  // again. `existed` says whether the key existed at that index. Expiry counts as a modification; the later removal
-  // of the expired key does not. False positives are possible (see ModifiedCells and ModifiedFloors), false
-  // negatives are not.
+  // For WATCH: returns true if the key was modified after the log index `since`, even if it has the
+  // same value again. `existed` says whether the key existed at that index. Expiry counts as a
+  // modification; the later removal of the expired key does not. False positives are possible (see
+  // ModifiedCells and ModifiedFloors), false negatives are not.
   bool ChangedSince(std::string_view key, uint64_t since, bool existed) const;
 
   // --- writes: the key's stripe is held exclusively ---
   bool Delete(std::string_view key);
-  // Removes the key if it has expired. Returns true only if the key's own time to live had passed, not its fields'.
+  // Removes the key if it has expired. Returns true only if the key's own time to live had passed,
+  // not its fields'.
   bool DeleteExpired(std::string_view key);
-  // Sets the key's expiry; returns false if the key is missing. As in Redis, a time in the past deletes the key.
+  // Sets the key's expiry; returns false if the key is missing. As in Redis, a time in the past
+  // deletes the key.
   bool SetExpiry(std::string_view key, int64_t at_ms);
   bool ClearExpiry(std::string_view key);  // true if there was one
   // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
@@ -290,7 +299,8 @@ class Db {
   uint64_t expiring_hashes() const;  // hashes with expiring fields
   int64_t average_ttl_ms() const;
   void Clear();
-  // Returns the log index of the last Clear of any database, or 0. Recorded only in a sharded cluster.
+  // Returns the log index of the last Clear of any database, or 0. Recorded only in a sharded
+  // cluster.
   uint64_t last_flush() const;
   // Visits every live key in cursor order.
   void ForEach(FunctionRef<void(const Object&)> visit) const;

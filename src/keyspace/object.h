@@ -31,8 +31,8 @@ constexpr bool HasPassed(int64_t at_ms, int64_t now_ms) {
   return at_ms != kNoExpiry && at_ms <= now_ms;
 }
 
-// A key and its value. Read-only outside keyspace/. A pointer is valid while the key's stripe is locked, and until
-// the next change to the same key, which may move the object.
+// A key and its value. Read-only outside keyspace/. A pointer is valid while the key's stripe is
+// locked, and until the next change to the same key, which may move the object.
 class Object {
  public:
   Object(const Object&) = delete;
@@ -53,7 +53,8 @@ class Object {
   bool has_expiring_fields() const { return (flags_ & kExpiringFieldsFlag) != 0; }
   // Returns true if the key or one of its fields has a time to live.
   bool may_expire() const { return (flags_ & (kExpiryFlag | kExpiringFieldsFlag)) != 0; }
-  // Returns when the key ceases to exist: at its own expiry or that of its last field. kNoExpiry means never.
+  // Returns when the key ceases to exist: at its own expiry or that of its last field. kNoExpiry
+  // means never.
   int64_t ends_at_ms() const { return has_expiring_fields() ? EndOfHashMs() : expire_at_ms(); }
   // Returns the earliest expiry time of the key and its fields, or kNoExpiry.
   int64_t due_at_ms() const { return has_expiring_fields() ? DueOfHashMs() : expire_at_ms(); }

@@ -1,8 +1,9 @@
-// Cluster state that is neither keys nor settings: named texts, such as the ACL users ("user:alice").
-// Like keys, records change through the log only, and checkpoints and snapshots contain them, so that all
-// nodes hold the same at one log index.
+// Cluster state that is neither keys nor settings: named texts, such as the ACL users
+// ("user:alice"). Like keys, records change through the log only, and checkpoints and snapshots
+// contain them, so that all nodes hold the same at one log index.
 //
-// Changing records requires all stripes, exclusively (kAllStripes). Reading them requires any one stripe.
+// Changing records requires all stripes, exclusively (kAllStripes). Reading them requires any one
+// stripe.
 #pragma once
 
 #include <map>
@@ -33,8 +34,8 @@ class Records {
   using Text = std::shared_ptr<const std::string>;
   using Frozen = std::vector<std::pair<std::string, Text>>;
 
-  // Returns the record's text, or null if there is none. Texts are immutable, so comparing pointers detects a
-  // change.
+  // Returns the record's text, or null if there is none. Texts are immutable, so comparing pointers
+  // detects a change.
   Text Find(std::string_view name) const;
   // Visits the records whose names begin with `prefix`, by name.
   void ForEach(std::string_view prefix,

@@ -24,14 +24,14 @@
 
 namespace kiwi::keyspace {
 
-// Hints from this node's earlier calls of a script or function library, used to choose how to run the next call.
-// Thread-safe.
+// Hints from this node's earlier calls of a script or function library, used to choose how to run
+// the next call. Thread-safe.
 struct ProgramHabits {
   std::atomic<bool> writes{false};
   std::atomic<bool> other_keys{false};  // uses keys that its caller does not name
   std::atomic<bool> slow{true};         // too slow for a network thread, or has not run yet
-  // Memory that the last applied call added beyond the size of its arguments. Measured only while maxmemory
-  // is set; UINT64_MAX until the first measurement.
+  // Memory that the last applied call added beyond the size of its arguments. Measured only while
+  // maxmemory is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
 };
 
@@ -96,9 +96,9 @@ class ScriptStore {
 
   // Stores a script. If this node already had it, returns the existing object.
   ScriptRef Add(const ScriptRef& script);
-  // Like Add, but stores the script only on its second call, and only if fewer than kSeenOnceMax other new scripts
-  // came in between. Some clients embed their values in the script's text, so their scripts never repeat and would
-  // only fill the memory.
+  // Like Add, but stores the script only on its second call, and only if fewer than kSeenOnceMax
+  // other new scripts came in between. Some clients embed their values in the script's text, so
+  // their scripts never repeat and would only fill the memory.
   ScriptRef AddRepeated(const ScriptRef& script);
   void Flush();
   // Stores a library, replacing one of the same name. Its functions must not exist in any other

@@ -1,7 +1,7 @@
-// The options that decide what applying a command does. They are cluster state, like the keys: changed
-// through the log (the internal write _config), kept in checkpoints and snapshots, and equal on all
-// nodes at one log index. An option that a write handler is to read gets a field here and a row in
-// settings.cc; nothing else of the configuration is visible to handlers.
+// The options that decide what applying a command does. They are cluster state, like the keys:
+// changed through the log (the internal write _config), kept in checkpoints and snapshots, and
+// equal on all nodes at one log index. An option that a write handler is to read gets a field here
+// and a row in settings.cc; nothing else of the configuration is visible to handlers.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +17,8 @@ namespace kiwi::keyspace {
 // The longest string that proto-max-bulk-len may allow: it has to fit into one log entry.
 inline constexpr int64_t kStringBytesMax = int64_t{1} << 30;
 
-// Upper bound for apply-work-limit and apply-growth-limit, low enough that sums of them cannot overflow.
+// Upper bound for apply-work-limit and apply-growth-limit, low enough that sums of them cannot
+// overflow.
 inline constexpr int64_t kApplyLimitMax = int64_t{1} << 60;
 
 // The choices of maxmemory-policy, in the option's order.
@@ -54,7 +55,8 @@ constexpr bool CountsAccesses(EvictionPolicy policy) {
 // The classes of notify-keyspace-events: bit i of the setting stands for the i-th letter.
 using config::kEventClasses;
 constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.find(letter); }
-// The notify-keyspace-events flags of the channels whose messages name the changed fields of a hash.
+// The notify-keyspace-events flags of the channels whose messages name the changed fields of a
+// hash.
 inline constexpr int64_t kSubkeyChannels =
     EventClass('S') | EventClass('T') | EventClass('I') | EventClass('V');
 

@@ -1,9 +1,9 @@
 // Tracks which hash slots this keyspace serves. Without shards, it serves all of them. The states
 // are stored in a record (records.h), so all nodes agree on them at each log index.
 //
-// A slot is hidden if it is kArriving or kForeign. Its keys are stored, checkpointed, digested and counted as
-// memory like all others. But Db does not count, list or sample them, except in its per-slot functions, and
-// their changes are not reported to the ChangeListener.
+// A slot is hidden if it is kArriving or kForeign. Its keys are stored, checkpointed, digested and
+// counted as memory like all others. But Db does not count, list or sample them, except in its
+// per-slot functions, and their changes are not reported to the ChangeListener.
 //
 // Any thread may read the states. They change only while all stripes are held exclusively, so they
 // are stable for a thread that holds a stripe.
@@ -60,8 +60,8 @@ class SlotStates final : public RecordListener {
   // exclusively.
   void Set(const Table& table, uint64_t log_index = 0);
 
-  // Adds a function that is called after each change, with all stripes held. It must be quick and take
-  // no stripe lock. Call this before the first command.
+  // Adds a function that is called after each change, with all stripes held. It must be quick and
+  // take no stripe lock. Call this before the first command.
   void Subscribe(std::function<void(const Table& before)> on_change) {
     subscribers_.push_back(std::move(on_change));
   }

@@ -22,7 +22,8 @@ namespace kiwi::keyspace {
 
 namespace {
 
-// Leaf capacities that fill jemalloc's size classes of 48, 64, 96 … bytes. Beyond these, the capacity doubles.
+// Leaf capacities that fill jemalloc's size classes of 48, 64, 96 … bytes. Beyond these, the
+// capacity doubles.
 constexpr std::array<uint8_t, 9> kSteps = {3, 5, 8, 12, 16, 19, 23, 26, 32};
 constexpr unsigned kStepMax = 24;
 
@@ -61,8 +62,8 @@ unsigned Leaf::StepFor(size_t n) {
   return step;
 }
 
-// Layout: header, fingerprints padded to 8 bytes, object pointers. MatchGroup reads 16 bytes at a time, so it may
-// read past the fingerprints into the pointers, but never past the allocation.
+// Layout: header, fingerprints padded to 8 bytes, object pointers. MatchGroup reads 16 bytes at a
+// time, so it may read past the fingerprints into the pointers, but never past the allocation.
 size_t Leaf::BytesFor(size_t capacity) {
   return sizeof(Leaf) + ((capacity + 7) & ~size_t{7}) + capacity * sizeof(Object*);
 }
@@ -176,7 +177,8 @@ Object* SlotTable::Find(uint64_t hash, std::string_view key) const {
   return i == Leaf::kNotFound ? nullptr : leaf->at(i);
 }
 
-// Returns the index of the first directory entry of the leaf that covers `hash` and has the given depth.
+// Returns the index of the first directory entry of the leaf that covers `hash` and has the given
+// depth.
 size_t SlotTable::LeafStart(uint64_t hash, int depth, int directory_depth) {
   if (depth == 0) return 0;
   return (hash >> (64 - depth)) << (directory_depth - depth);
@@ -208,8 +210,8 @@ Leaf* SlotTable::AddLeaf(uint64_t hash) {
   return leaf;
 }
 
-// Refuses a split that would make the directory large compared with the number of keys, which deliberate hash
-// collisions could cause. The leaf then grows beyond kSplitCount instead.
+// Refuses a split that would make the directory large compared with the number of keys, which
+// deliberate hash collisions could cause. The leaf then grows beyond kSplitCount instead.
 bool SlotTable::MaySplit(const Leaf& leaf) const {
   if (leaf.depth() >= kDepthMax) return false;
   return leaf.depth() < depth_ || DirectorySize() <= 64 + size_t{count_} * 2;

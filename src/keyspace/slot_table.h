@@ -57,10 +57,10 @@ class alignas(8) Leaf {
   void Add(uint64_t hash, Object* object);     // count() < capacity()
   void RemoveAt(size_t i);                     // The last object fills the gap.
 
-  // Each object has an "unsaved" mark, which is set while checkpoint number marked_for() still has to save the
-  // object (see ObjectSaver). For any later checkpoint, all objects count as unsaved. Marks move with their
-  // objects, and a new object has none. Marks are written under the stripe's exclusive lock, or by the single
-  // checkpoint writer under the shared lock.
+  // Each object has an "unsaved" mark, which is set while checkpoint number marked_for() still has
+  // to save the object (see ObjectSaver). For any later checkpoint, all objects count as unsaved.
+  // Marks move with their objects, and a new object has none. Marks are written under the stripe's
+  // exclusive lock, or by the single checkpoint writer under the shared lock.
   static constexpr size_t kMarksMax = 32;
   uint32_t marked_for() const { return marked_for_; }
   bool any_unsaved() const { return unsaved_ != 0; }
@@ -76,9 +76,9 @@ class alignas(8) Leaf {
     unsaved_ = 0;
   }
 
-  // A lower bound, in DueUnits, on the expiry times of all keys and fields, or kNeverDue. Lowered under the
-  // exclusive lock. Recomputed under the shared lock, which is safe because all threads compute the
-  // same value.
+  // A lower bound, in DueUnits, on the expiry times of all keys and fields, or kNeverDue. Lowered
+  // under the exclusive lock. Recomputed under the shared lock, which is safe because all threads
+  // compute the same value.
   uint32_t min_due() const { return min_due_.load(std::memory_order_relaxed); }
   void LowerMinDue(uint32_t due) {
     if (due < min_due()) min_due_.store(due, std::memory_order_relaxed);
@@ -141,7 +141,8 @@ class SlotTable {
   void Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash);
   // Requires !NeedsSplit(hash). Returns the leaf, which may have moved.
   Leaf* Insert(uint64_t hash, Object* object);
-  // Removes the i-th object, which the caller then owns, from the leaf for `hash`. Returns the leaf, which may move.
+  // Removes the i-th object, which the caller then owns, from the leaf for `hash`. Returns the
+  // leaf, which may move.
   Leaf* RemoveAt(uint64_t hash, size_t i);
 
   // Visits the leaves in hash order, starting with the one that covers `from`, until `visit`

@@ -10,7 +10,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Returns an empty blob with capacity for `size` bytes. Its pages stay untouched until pieces arrive.
+// Returns an empty blob with capacity for `size` bytes. Its pages stay untouched until pieces
+// arrive.
 Blob* NewBlob(int home, size_t size) {
   auto* const blob = new Blob(home);
   blob->Resize(size, /*exact=*/true);

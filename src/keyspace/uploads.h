@@ -35,8 +35,8 @@ class Uploads {
     uint64_t offset = 0;  // 0: begins the upload
     std::string_view bytes;
   };
-  // Appends a piece, and returns how many bytes the upload now has. Ignores a piece whose offset is not the
-  // upload's current size, so resending is safe.
+  // Appends a piece, and returns how many bytes the upload now has. Ignores a piece whose offset is
+  // not the upload's current size, so resending is safe.
   uint64_t Append(const Piece& piece, int64_t now_ms);
   bool Drop(std::string_view id);                                           // false: there is none
   bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // any thread
@@ -55,14 +55,15 @@ class Uploads {
     ~Loan();
     Loan(const Loan&) = delete;
     Loan& operator=(const Loan&) = delete;
-    // Moves a complete upload into this Loan and returns its bytes. Returns null if it is missing or incomplete.
+    // Moves a complete upload into this Loan and returns its bytes. Returns null if it is missing
+    // or incomplete.
     const char* Take(std::string_view id, size_t* size);
 
    private:
     Uploads& uploads_;
   };
-  // If `bytes` is exactly an upload that the current Loan has taken, returns a new reference to its Blob, so that a
-  // value of up to 512 MB need not be copied. Otherwise returns null.
+  // If `bytes` is exactly an upload that the current Loan has taken, returns a new reference to its
+  // Blob, so that a value of up to 512 MB need not be copied. Otherwise returns null.
   Blob* Adopt(std::string_view bytes) const;
 
   // --- checkpoints; all stripes held ---

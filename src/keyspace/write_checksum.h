@@ -1,9 +1,9 @@
-// The running checksum of all writes. Nodes that have applied the same log have the same checksum, so a
-// difference proves that their data have diverged (docs/decisions/052-divergence-checks.md).
+// The running checksum of all writes. Nodes that have applied the same log have the same checksum,
+// so a difference proves that their data have diverged (docs/decisions/052-divergence-checks.md).
 //
-// The checksum is a sum of hashes, so the order of the changes within an entry does not matter. Add only facts
-// that follow from the log: no replies, access times or memory sizes. Logs and checkpoints store the values, so a
-// change of the formula needs a feature level.
+// The checksum is a sum of hashes, so the order of the changes within an entry does not matter. Add
+// only facts that follow from the log: no replies, access times or memory sizes. Logs and
+// checkpoints store the values, so a change of the formula needs a feature level.
 #pragma once
 
 #include <cstdint>
@@ -43,22 +43,22 @@ class WriteChecksum {
  public:
   static constexpr size_t kSamplesMax = 32;
 
-  // Adds a changed key: its type, expiry, and its value if that is small, or else its size. `key_hash` is seeded
-  // with the keyspace's seed. `object` is null if the key was removed.
+  // Adds a changed key: its type, expiry, and its value if that is small, or else its size.
+  // `key_hash` is seeded with the keyspace's seed. `object` is null if the key was removed.
   void AddChange(uint64_t log_index, int db, uint64_t key_hash, const Object* object);
   // Adds the arguments of a write that a script has called.
   void AddScriptWrite(uint64_t log_index, std::span<const std::string_view> args);
   // Adds `outcome`, a number that stands for the way a script ended.
   void AddScriptEnd(uint64_t log_index, uint64_t outcome);
 
-  // Resets the checksum to 0 at `log_index`, after an operator has changed the data outside the log. Values from
-  // before and after a reset are never compared. If nodes reset at different indexes, the leader logs another reset
-  // that all of them apply.
+  // Resets the checksum to 0 at `log_index`, after an operator has changed the data outside the
+  // log. Values from before and after a reset are never compared. If nodes reset at different
+  // indexes, the leader logs another reset that all of them apply.
   void Restart(uint64_t log_index) KIWI_EXCLUDES(mu_);
   // Records the value at the end of an entry.
   void EndEntry(uint64_t index, uint64_t term) KIWI_EXCLUDES(mu_);
-  // Compares a checksum that a leader has written to the log with this node's value at the same entry, and records
-  // the result for history(). Does nothing if that entry is too old.
+  // Compares a checksum that a leader has written to the log with this node's value at the same
+  // entry, and records the result for history(). Does nothing if that entry is too old.
   void Check(const ChecksumSample& logged) KIWI_EXCLUDES(mu_);
 
   // A checkpoint stores state(), and Load continues from it.

@@ -133,7 +133,8 @@ void ReplyEntries(Context& ctx, CommandLogKind kind, size_t count) {
   }
 }
 
-// Parses the log's name, the last argument of COMMANDLOG. SLOWLOG implies "slow". Returns false after writing an error.
+// Parses the log's name, the last argument of COMMANDLOG. SLOWLOG implies "slow". Returns false
+// after writing an error.
 bool LogKindArg(Context& ctx, CommandLogKind* kind) {
   static constexpr std::string_view kNames[kCommandLogKinds] = {"slow", "large-request",
                                                                 "large-reply"};

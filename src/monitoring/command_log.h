@@ -37,7 +37,8 @@ class CommandLog {
   static constexpr size_t kArgsMax = 32;
   static constexpr size_t kArgBytesMax = 128;
 
-  // Sets the smallest CommandLogEntry::amount that is logged. Below 0 nothing is logged, and at 0 everything.
+  // Sets the smallest CommandLogEntry::amount that is logged. Below 0 nothing is logged, and at 0
+  // everything.
   void SetThreshold(int64_t amount) { threshold_.store(amount); }
   void SetMaxLength(size_t entries);
 
@@ -45,8 +46,8 @@ class CommandLog {
     const int64_t threshold = threshold_.load(std::memory_order_relaxed);
     return threshold >= 0 && amount >= threshold;
   }
-  // Adds an entry, with `args` cut to kArgsMax and kArgBytesMax. The caller must have replaced secrets
-  // (commands/core/redact.h).
+  // Adds an entry, with `args` cut to kArgsMax and kArgBytesMax. The caller must have replaced
+  // secrets (commands/core/redact.h).
   void Record(std::span<const std::string_view> args, int64_t amount, int64_t unix_s,
               std::string_view client_address, std::string_view client_name);
 

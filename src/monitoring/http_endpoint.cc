@@ -164,8 +164,8 @@ Status CannotServe(const HttpOptions& options, const char* reason) {
                                     " (metrics.bind, metrics.port)"};
 }
 
-// Opens the listening socket, which libmicrohttpd then owns. The library could bind it too, but would not say why that
-// failed.
+// Opens the listening socket, which libmicrohttpd then owns. The library could bind it too, but
+// would not say why that failed.
 Result<int> ListenForHttp(const HttpOptions& options) {
   sockaddr_storage address =
       ToSocketAddress(options.bind, options.port).value_or(sockaddr_storage{});
@@ -270,7 +270,8 @@ void HttpEndpoint::Impl::EvictIfFull() {
   if (open.size() < static_cast<size_t>(options.connections_max)) return;
   std::vector<Evictable> evictable(open.size());
   std::ranges::transform(open, evictable.begin(), &Client::AsEvictable);
-  // Only shut the socket down. libmicrohttpd then sees the end of the stream, and closes the connection.
+  // Only shut the socket down. libmicrohttpd then sees the end of the stream, and closes the
+  // connection.
   Client& client = *open[ChooseEvicted(evictable)];
   client.evicted = true;
   shutdown(client.fd, SHUT_RDWR);
@@ -300,8 +301,8 @@ void HttpEndpoint::Impl::ResumeUntilStopped() {
   }
 }
 
-// Returns 200, or the status of the refusal. Only authorized requests count against the rate limits, so
-// that unauthenticated connections cannot use them up.
+// Returns 200, or the status of the refusal. Only authorized requests count against the rate
+// limits, so that unauthenticated connections cannot use them up.
 std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
   if (audience == Audience::kAnybody) return 200;
   const char* const header =
@@ -310,7 +311,8 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
   Client& client = *std::ranges::find(clients, connection, &Client::connection);
   if (!client.authorized) {
     client.authorized = Authorized(credentials, header != nullptr ? header : "");
-    // A request without credentials is not throttled: it is no guess, and every browser's first request has none.
+    // A request without credentials is not throttled: it is no guess, and every browser's first
+    // request has none.
     const int64_t now_ms = NowMs();
     const int64_t delay_ms =
         header != nullptr ? logins.Count(client.source, *client.authorized, now_ms) : 0;
@@ -396,7 +398,8 @@ Status HttpEndpoint::Start() {
   return {};
 }
 
-// Joins the resumer first, which resumes all connections, because libmicrohttpd cannot stop while one is suspended.
+// Joins the resumer first, which resumes all connections, because libmicrohttpd cannot stop while
+// one is suspended.
 void HttpEndpoint::Stop() {
   {
     MutexLock lock(impl_->mu);

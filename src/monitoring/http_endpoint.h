@@ -1,11 +1,11 @@
-// A small HTTP server for metrics. It has fixed paths, accepts only GET and HEAD, and runs on its own
-// thread, which never waits for a single client.
+// A small HTTP server for metrics. It has fixed paths, accepts only GET and HEAD, and runs on its
+// own thread, which never waits for a single client.
 //
 // The cost of a hostile client is bounded. A request of more than 8 KiB, or a timeout, closes the
 // connection. Each connection carries one request, and no file is ever read from the disk. Requests
-// beyond the rate limit get 429 without any work. The rules of base/unauthenticated.h delay the answers to
-// guessed credentials, and choose the connection to close when a new one arrives, so slow clients
-// cannot lock out a fast one.
+// beyond the rate limit get 429 without any work. The rules of base/unauthenticated.h delay the
+// answers to guessed credentials, and choose the connection to close when a new one arrives, so
+// slow clients cannot lock out a fast one.
 #pragma once
 
 #include <atomic>
@@ -24,9 +24,9 @@ namespace kiwi::monitoring {
 
 // --- access ---
 
-// A request must carry "Bearer <token>" in its Authorization header, or "Basic …" with the user and a
-// password. Either is enough if both are set. If neither is set, every request is accepted.
-// A browser cannot send a bearer token, so a token also counts as the password of any user.
+// A request must carry "Bearer <token>" in its Authorization header, or "Basic …" with the user and
+// a password. Either is enough if both are set. If neither is set, every request is accepted. A
+// browser cannot send a bearer token, so a token also counts as the password of any user.
 struct Credentials {
   std::string user;
   std::vector<std::string> passwords = {};  // Any of them is accepted.
@@ -34,7 +34,8 @@ struct Credentials {
   bool empty() const { return passwords.empty() && tokens.empty(); }
 };
 
-// `header` is the value of the Authorization header, or empty. Secrets are compared in constant time.
+// `header` is the value of the Authorization header, or empty. Secrets are compared in constant
+// time.
 bool Authorized(const Credentials& credentials, std::string_view header);
 
 // Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
@@ -67,7 +68,8 @@ struct HttpOptions {
   int timeout_s = 2;  // Closes a connection that is idle for this long.
 };
 
-// Returns kConfig if the address is malformed, or if other machines could reach it without credentials.
+// Returns kConfig if the address is malformed, or if other machines could reach it without
+// credentials.
 Status CheckBind(const HttpOptions& options);
 
 struct HttpAnswer {
@@ -98,8 +100,8 @@ class HttpEndpoint {
     kTools,
     // Browsers have a rate limit of their own, so that open pages cannot make a scrape fail.
     kBrowsers,
-    // For health probes: needs no credentials and has no rate limit, so that other clients cannot make a probe
-    // fail. Its answer must be cheap and must tell no secret.
+    // For health probes: needs no credentials and has no rate limit, so that other clients cannot
+    // make a probe fail. Its answer must be cheap and must tell no secret.
     kAnybody,
   };
 
@@ -132,8 +134,9 @@ class HttpEndpoint {
   std::unique_ptr<Impl> impl_;
 };
 
-// Returns the routes of the status page: "/", the files of the folder `page` and Chart.js, which the build
-// embeds in the program, and the path at which the page polls `scrape` for all of its figures.
+// Returns the routes of the status page: "/", the files of the folder `page` and Chart.js, which
+// the build embeds in the program, and the path at which the page polls `scrape` for all of its
+// figures.
 std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
 
 }  // namespace kiwi::monitoring

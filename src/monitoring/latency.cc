@@ -100,7 +100,8 @@ void StallWatch::Tick(int64_t unix_s) {
 }
 
 void StallWatch::WatchDisk(int64_t write_ns) {
-  // Include the age of the sync in progress, so that a hung disk is reported before the sync returns.
+  // Include the age of the sync in progress, so that a hung disk is reported before the sync
+  // returns.
   slowest_ns_ = std::max({slowest_ns_, write_ns, node_->log_writer().sync_age_ns()});
   LogLimiter& warnings = slowest_ns_ < kStallNs ? slow_warnings_ : stall_warnings_;
   if (slowest_ns_ < kSlowWriteNs || !warnings.Due()) return;

@@ -28,7 +28,8 @@ struct LatencySample {
 struct LatencyEvent {
   std::string name;
   std::vector<LatencySample> samples;  // Oldest first.
-  // The maximum, total and count cover every occurrence, including those whose samples were dropped.
+  // The maximum, total and count cover every occurrence, including those whose samples were
+  // dropped.
   int64_t all_time_max_ms = 0;
   int64_t total_ms = 0;
   int64_t count = 0;
@@ -62,8 +63,8 @@ class LatencyMonitor {
   std::map<std::string, LatencyEvent, std::less<>> events_ KIWI_GUARDED_BY(mu_);
 };
 
-// Notices when writes wait for a slow disk, for slow members or for a checkpoint, and reports that to
-// the latency monitor and the log. The class is not thread-safe.
+// Notices when writes wait for a slow disk, for slow members or for a checkpoint, and reports that
+// to the latency monitor and the log. The class is not thread-safe.
 class StallWatch {
  public:
   // The pointers must outlive the watch. `has_peers` is true if commits may depend on other nodes.

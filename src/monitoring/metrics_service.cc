@@ -20,8 +20,9 @@ namespace kiwi::monitoring {
 
 // --- HttpsGateway ---
 
-// Terminates TLS for the metrics endpoint, on its own threads. Debian builds libmicrohttpd with GnuTLS,
-// which would not follow this server's TLS options. One thread starts and destroys the gateway.
+// Terminates TLS for the metrics endpoint, on its own threads. Debian builds libmicrohttpd with
+// GnuTLS, which would not follow this server's TLS options. One thread starts and destroys the
+// gateway.
 class HttpsGateway {
  public:
   // Listens at the address in `options`. The store and the endpoint must outlive the gateway.

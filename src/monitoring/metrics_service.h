@@ -1,5 +1,5 @@
-// Serves the metrics port (docs/metrics.md), and samples a few key figures for the history. The service
-// has its own threads, so it never delays a request.
+// Serves the metrics port (docs/metrics.md), and samples a few key figures for the history. The
+// service has its own threads, so it never delays a request.
 #pragma once
 
 #include <atomic>
@@ -84,7 +84,8 @@ class MetricsService {
 };
 
 // Answers the probes on the metrics port while the server loads its data, which may take minutes. A
-// supervisor can thus tell a node that is loading from one that hangs. The class is not thread-safe.
+// supervisor can thus tell a node that is loading from one that hangs. The class is not
+// thread-safe.
 class LoadingEndpoint {
  public:
   LoadingEndpoint();

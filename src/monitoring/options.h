@@ -13,8 +13,8 @@ config::Rows TracingRows(TracingOptions& o);
 
 // Adds all rows of this folder.
 void AddOptions(config::TableBuilder* table);
-// Applies the options now and after each change. Per-slot statistics are kept only with `cluster_enabled`. Call it
-// before threads start.
+// Applies the options now and after each change. Per-slot statistics are kept only with
+// `cluster_enabled`. Call it before threads start.
 void FollowOptions(config::Config* config, Services* services, request::Stats* counters,
                    request::StageStats* stages, bool cluster_enabled);
 

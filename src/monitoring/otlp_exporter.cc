@@ -35,8 +35,9 @@ struct OtlpAnswer {
   std::string error;  // Empty after a complete answer. Never quotes the collector.
 };
 
-// Posts requests to a collector over HTTP or HTTPS, with libcurl. It follows no redirection, uses no proxy,
-// and limits the duration of a request and the size of its answer. The class is not thread-safe.
+// Posts requests to a collector over HTTP or HTTPS, with libcurl. It follows no redirection, uses
+// no proxy, and limits the duration of a request and the size of its answer. The class is not
+// thread-safe.
 class OtlpClient {
  public:
   // Returns kConfig if the target is malformed. It does not connect yet.
@@ -88,7 +89,8 @@ bool IsHeader(std::string_view name, std::string_view value) {
          std::ranges::all_of(value, in_value);
 }
 
-// libcurl's write callback. Appends to `body`, and returns 0 to abort the request if the answer is too large.
+// libcurl's write callback. Appends to `body`, and returns 0 to abort the request if the answer is
+// too large.
 size_t KeepAnswer(char* bytes, size_t /*unit*/, size_t size, void* body) {
   std::string& kept = *static_cast<std::string*>(body);
   if (kept.size() + size > kOtlpAnswerBytesMax) return 0;
@@ -274,7 +276,8 @@ constexpr int64_t kExportIntervalMs = 200;
 constexpr int64_t kLastExportMs = 200;
 constexpr std::array<int64_t, 2> kRetryPausesMs = {500, 2000};
 
-// Returns true for no answer (0), and for the HTTP statuses that the OTLP specification lists as retryable.
+// Returns true for no answer (0), and for the HTTP statuses that the OTLP specification lists as
+// retryable.
 bool IsRetryable(long status) {
   return status == 0 || status == 429 || (status >= 502 && status <= 504);
 }

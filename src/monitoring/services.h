@@ -33,7 +33,8 @@ class MemoryMonitor {
 };
 
 struct Services {
-  // The pointers must outlive the struct. `add_stats` adds the rows of all features, this one included.
+  // The pointers must outlive the struct. `add_stats` adds the rows of all features, this one
+  // included.
   Services(const MetricsOptions& options, const MetricsService::Sources& sources,
            request::CommandRecorder* recorder, std::string log_dir,
            std::function<void(metrics::Report&)> add_stats)

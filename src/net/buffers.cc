@@ -20,11 +20,13 @@ namespace kiwi::net {
 namespace {
 
 constexpr size_t kSmallestOwnBlock = 256;
-// The size of a read-ahead block, and the least free space in it that is worth another read. Each block leaves its
-// first kSlabCarryMax bytes free for the incomplete request at the end of the previous block.
+// The size of a read-ahead block, and the least free space in it that is worth another read. Each
+// block leaves its first kSlabCarryMax bytes free for the incomplete request at the end of the
+// previous block.
 constexpr size_t kAheadBytes = size_t{1} << 20;
 constexpr size_t kAheadRoomMin = 4096;
-// Larger blocks are mapped, so that they can grow without being copied: copying 64 MB holds up a loop for 50 ms.
+// Larger blocks are mapped, so that they can grow without being copied: copying 64 MB holds up a
+// loop for 50 ms.
 constexpr size_t kMappedBytesMin = size_t{4} << 20;
 
 }  // namespace
@@ -211,7 +213,8 @@ namespace {
 
 // A string of at least this size is moved into the queue instead of copied.
 constexpr size_t kTakeOverBytes = 4096;
-// Output that the socket has not accepted is stored in pieces of about this size, so that sent bytes can be freed.
+// Output that the socket has not accepted is stored in pieces of about this size, so that sent
+// bytes can be freed.
 constexpr size_t kOwnPieceBytes = 16 << 10;
 constexpr int kMaxPieces = 64;  // for one writev
 

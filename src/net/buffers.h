@@ -38,7 +38,8 @@ class InputBlock {
   ~InputBlock() { Reset(); }
 
   InputBlock Share() const;
-  // Makes a large block larger without copying it; it may move. Returns false if it is small, or shared.
+  // Makes a large block larger without copying it; it may move. Returns false if it is small, or
+  // shared.
   bool Grow(size_t capacity);
   void Reset();
   explicit operator bool() const { return rep_ != nullptr; }
@@ -58,8 +59,8 @@ class InputBlock {
   Rep* rep_ = nullptr;  // The block's bytes follow the Rep in memory.
 };
 
-// The slab is the block into which all connections of a loop read. An incomplete request up to this size is copied
-// there before the next read. Larger ones get a block of their own.
+// The slab is the block into which all connections of a loop read. An incomplete request up to this
+// size is copied there before the next read. Larger ones get a block of their own.
 inline constexpr size_t kSlabCarryMax = 4096;
 
 // Used by one thread at a time (the connection's loop).
@@ -76,35 +77,41 @@ class InputBuffer {
   void Consume(size_t n) { begin_ += n; }
   // Received and unconsumed bytes: data() and everything that was read ahead.
   size_t size() const { return end_ - begin_ + ahead_bytes_; }
-  // Moves bytes that were read ahead into data(). If data() is short, it gets the whole next block. Otherwise it grows
-  // to `wanted` bytes or twice its size, whichever is more, if available. Returns false if nothing was read ahead.
+  // Moves bytes that were read ahead into data(). If data() is short, it gets the whole next block.
+  // Otherwise it grows to `wanted` bytes or twice its size, whichever is more, if available.
+  // Returns false if nothing was read ahead.
   bool Pull(size_t wanted);
   // Returns a reference to the block that holds data(). Existing views into data() stay valid while
   // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
   InputBlock Take() const { return block_ ? block_.Share() : InputBlock(); }
 
-  // Reserves space for at least n more bytes after data(), and returns its start. Sets *capacity to its size. May move
-  // data() to a new block, but never overwrites bytes that an InputBlock still references.
+  // Reserves space for at least n more bytes after data(), and returns its start. Sets *capacity to
+  // its size. May move data() to a new block, but never overwrites bytes that an InputBlock still
+  // references.
   char* Reserve(size_t n, size_t* capacity);
   void Commit(size_t n);
   size_t capacity() const;
   void Clear();
 
   // --- for the connection ---
-  // Copies data() to slab[offset], and makes the rest of slab[offset, limit) the room for the next read.
+  // Copies data() to slab[offset], and makes the rest of slab[offset, limit) the room for the next
+  // read.
   void MoveToSlab(const InputBlock& slab, size_t offset, size_t limit);
-  // Releases memory after the handler has seen the input. Frees the block if all bytes are consumed. Otherwise copies
-  // the rest to a block of fitting size, if it is in the loop's `slab` or in a much larger block.
+  // Releases memory after the handler has seen the input. Frees the block if all bytes are
+  // consumed. Otherwise copies the rest to a block of fitting size, if it is in the loop's `slab`
+  // or in a much larger block.
   void Park(const InputBlock& slab);
   // Reserves space after all received bytes, without changing data().
   void ReserveAhead();
   bool has_ahead() const { return !ahead_.empty(); }
-  // end_offset() is the end of data() in its block. tail() and room() describe the free space for the next read.
+  // end_offset() is the end of data() in its block. tail() and room() describe the free space for
+  // the next read.
   size_t end_offset() const { return end_; }
   char* tail() const;
   size_t room() const;
   bool in(const InputBlock& block) const { return block_.SameAs(block); }
-  // Returns the free bytes after data() if the buffer has a block of its own, or 0 if it is in the loop's slab.
+  // Returns the free bytes after data() if the buffer has a block of its own, or 0 if it is in the
+  // loop's slab.
   size_t own_room() const;
 
  private:
@@ -162,7 +169,8 @@ class OutputQueue {
   // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
   // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
   FlushResult Flush(int fd, tls::Session* tls = nullptr);
-  // Copies the output out of the arena, so that it outlives this iteration, as if Flush had returned kBlocked.
+  // Copies the output out of the arena, so that it outlives this iteration, as if Flush had
+  // returned kBlocked.
   void Block();
   void Clear();
 

@@ -16,8 +16,8 @@
 namespace kiwi::net {
 namespace {
 
-// A large value gets up to kFreeRoom bytes of buffer as soon as it is announced. Beyond that, the buffer grows with the
-// bytes received, so a client cannot reserve 512 MB merely by announcing it.
+// A large value gets up to kFreeRoom bytes of buffer as soon as it is announced. Beyond that, the
+// buffer grows with the bytes received, so a client cannot reserve 512 MB merely by announcing it.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 7;
 // Limits one read, so that one connection does not hold up the others.
@@ -139,7 +139,8 @@ ssize_t Connection::Receive() {
   return n;
 }
 
-// Points input_ at the memory to read into: the loop's shared read block, or a private block for a large value.
+// Points input_ at the memory to read into: the loop's shared read block, or a private block for a
+// large value.
 void Connection::PrepareRead() {
   if (read_hint_ == kReadAhead || input_.has_ahead()) return input_.ReserveAhead();
   const size_t held = input_.data().size();
@@ -156,7 +157,8 @@ void Connection::PrepareRead() {
     input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + chunk);
     return;
   }
-  // Use up the room that an earlier hint reserved, because growing on every read would copy the buffer each time.
+  // Use up the room that an earlier hint reserved, because growing on every read would copy the
+  // buffer each time.
   if (input_.own_room() >= (missing > 0 ? std::min(missing, chunk) : chunk)) return;
   const size_t wanted =
       missing > 0 ? std::clamp(missing, chunk, std::max(kFreeRoom, kRoomPerByteHeld * held))
@@ -275,7 +277,8 @@ void Connection::EndSuspension() {
   if (state_ != State::kOpen) return;  // A moving connection gets a new timer when it arrives.
   suspended_until_ns_ = 0;
   output_.Block();
-  // Fake a backlog, so that the next event sends the output and calls OnDrained even if there is none.
+  // Fake a backlog, so that the next event sends the output and calls OnDrained even if there is
+  // none.
   backlogged_ = true;
   UpdateWatch(/*stop_reading=*/false);
 }
@@ -341,7 +344,8 @@ void Connection::FinishClose() {
   if (close_after_flush_) EndOutput(fd_);
   ::close(std::exchange(fd_, -1));
   if (handler_ != nullptr) handler_->OnClosed(*this, close_reason_);
-  // Decrement only after OnClosed, so that the pool cannot remove the loop before the handler has called Loop::Hold.
+  // Decrement only after OnClosed, so that the pool cannot remove the loop before the handler has
+  // called Loop::Hold.
   loop_->connection_count.fetch_sub(1, std::memory_order_release);
   if (move_target_ != nullptr) {  // closed before it could leave
     move_target_->connection_count.fetch_sub(1, std::memory_order_release);
@@ -354,7 +358,8 @@ void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
   if (state_ != State::kOpen) return;  // OnClosed follows instead.
   state_ = State::kMoving;
   move_target_ = &loop.impl();
-  // Count the connection on the target loop now, so that the pool does not remove that loop as empty.
+  // Count the connection on the target loop now, so that the pool does not remove that loop as
+  // empty.
   move_target_->connection_count.fetch_add(1, std::memory_order_relaxed);
   move_done_ = std::move(done);
   loop_->leaving.push_back(this);
@@ -390,7 +395,8 @@ void Connection::SetKeepAlive(int seconds) {
   const int on = seconds > 0 ? 1 : 0;
   setsockopt(fd_, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
   if (on == 0) return;
-  // Send the first probe after `seconds` of silence, and give up after three probes within another `seconds`.
+  // Send the first probe after `seconds` of silence, and give up after three probes within another
+  // `seconds`.
   const int interval = std::max(1, seconds / 3);
   const int probes = 3;
   setsockopt(fd_, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);

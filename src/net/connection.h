@@ -6,7 +6,8 @@
 // inside its own callbacks: a connection is destroyed only at the end of an iteration, never during
 // a call.
 //
-// With TLS, the handler sees only decrypted bytes, and each read delivers all complete records that have arrived.
+// With TLS, the handler sees only decrypted bytes, and each read delivers all complete records that
+// have arrived.
 #pragma once
 
 #include <cstddef>
@@ -47,8 +48,8 @@ class Connection final : private LoopTask {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
     // The loop pool wants to move the connection to another loop, which is guaranteed to exist
-    // during this call. A handler with unfinished work elsewhere can call LoopPool::MoveToOtherLoop once
-    // it is done, or wait to be asked again.
+    // during this call. A handler with unfinished work elsewhere can call LoopPool::MoveToOtherLoop
+    // once it is done, or wait to be asked again.
     virtual void OnMoveWanted(Connection& connection, Loop& target) {
       connection.MoveTo(target, nullptr);
     }
@@ -64,8 +65,8 @@ class Connection final : private LoopTask {
   Loop& loop();
   InputBuffer& input() { return input_; }
   // Tells the next read how large input().data() must become for the handler to continue
-  // (RequestParser::bytes_wanted()), so that it can reserve space for a large value. The buffer grows
-  // only in proportion to the bytes received, so a false announcement costs little memory.
+  // (RequestParser::bytes_wanted()), so that it can reserve space for a large value. The buffer
+  // grows only in proportion to the bytes received, so a false announcement costs little memory.
   //
   // The hint lasts for one read; set it again in OnInput until the value is complete. 0 means
   // unknown. kReadAhead means that the handler ignores its input for now, and will Pull() it later.
@@ -83,8 +84,8 @@ class Connection final : private LoopTask {
   void PauseReading() { paused_ = true; }
   void ResumeReading();
   bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
-  // Neither reads nor sends for `ms` milliseconds; 0 does nothing. OnDrained follows afterwards, once
-  // all output is sent.
+  // Neither reads nor sends for `ms` milliseconds; 0 does nothing. OnDrained follows afterwards,
+  // once all output is sent.
   void Suspend(int64_t ms);
   bool suspended() const { return suspended_until_ns_ != 0; }
   // Stops reading, sends the pending output, and closes. Gives up after
@@ -170,8 +171,8 @@ class Connection final : private LoopTask {
 // Returns null and closes the descriptor if the loop cannot poll it or is stopping. `tls` is the
 // descriptor's session after its handshake, if it has one.
 Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tls = nullptr);
-// Shuts down the sending side and discards pending input. Closing with unread input would reset the connection,
-// and the peer could lose the last reply.
+// Shuts down the sending side and discards pending input. Closing with unread input would reset the
+// connection, and the peer could lose the last reply.
 void EndOutput(int fd);
 // Sends a final message, as far as the socket accepts it at once, and closes the descriptor. Any
 // thread.

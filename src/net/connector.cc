@@ -30,8 +30,9 @@ class Attempt {
     loop_.stop_hooks[this] = [this] { Fail(ConnectFailure::kAborted, "the loop stops"); };
     uv_timer_init(&loop_.uv, &timer_);
     timer_.data = this;
-    // Capturing `this` is safe, because only a stopping loop can end the attempt before the posted task runs. Such a
-    // loop refuses further tasks before it closes the timer, whose close callback deletes the attempt.
+    // Capturing `this` is safe, because only a stopping loop can end the attempt before the posted
+    // task runs. Such a loop refuses further tasks before it closes the timer, whose close callback
+    // deletes the attempt.
     resolver.Resolve(host, [this, loop = loop_.loop, port,
                             timeout_ms](const Result<HostAddresses>& found) {
       loop->PostFunction([this, found, port, timeout_ms] { OnResolved(found, port, timeout_ms); });

@@ -29,9 +29,10 @@ struct ConnectResult {
   std::shared_ptr<tls::Session> tls = nullptr;  // set only by callers that add TLS
 };
 
-// Connects to `host` and passes the result to `done`. Call this on the loop's thread. `done` runs there exactly once,
-// after this call and at the latest when the loop stops. `timeout_ms` starts once the name is resolved; the system
-// limits the time of the lookup. The resolver must be destroyed before the loop.
+// Connects to `host` and passes the result to `done`. Call this on the loop's thread. `done` runs
+// there exactly once, after this call and at the latest when the loop stops. `timeout_ms` starts
+// once the name is resolved; the system limits the time of the lookup. The resolver must be
+// destroyed before the loop.
 void ConnectTcp(Loop& loop, Resolver& resolver, const std::string& host, int port,
                 int64_t timeout_ms, std::function<void(ConnectResult)> done);
 

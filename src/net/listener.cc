@@ -88,7 +88,8 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
 
 constexpr int kInheritedFdLimit = 1024;
 
-// Returns the listening sockets inherited across exec(). They lack close-on-exec, which this process sets on its own.
+// Returns the listening sockets inherited across exec(). They lack close-on-exec, which this
+// process sets on its own.
 std::vector<int> InheritedListeners() {
   std::vector<int> found;
   for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
@@ -378,8 +379,8 @@ Status Listener::Start() {
   if (status.ok() && !impl_->loop->PostFunction([impl = impl_] { impl->BeginPolling(); }))
     status = Status(StatusCode::kAborted, "cannot listen: the loop has stopped");
   if (status.ok()) return status;
-  // Clean up here, so that Close does not wait for the loop, which has never seen this listener. Waiting could
-  // deadlock, because the caller may hold a lock that the loop needs.
+  // Clean up here, so that Close does not wait for the loop, which has never seen this listener.
+  // Waiting could deadlock, because the caller may hold a lock that the loop needs.
   impl_->addresses.clear();
   impl_->EndPolling();
   return status;

@@ -140,7 +140,8 @@ void Loop::Impl::EndIteration() {
 bool Loop::Impl::DecideToBlock(bool work_left) {
   if (work_left || !dirty.empty() || !leaving.empty() || !after_output.empty()) return false;
   sleeping.store(true, std::memory_order_seq_cst);
-  // Check again after setting `sleeping`: a concurrent Post or Wake either sees that flag or is seen here.
+  // Check again after setting `sleeping`: a concurrent Post or Wake either sees that flag or is
+  // seen here.
   if (!tasks.empty() || wake_requested.load(std::memory_order_seq_cst)) {
     sleeping.store(false, std::memory_order_relaxed);
     return false;
@@ -255,8 +256,8 @@ Loop::Loop(const LoopOptions& options) : impl_(std::make_unique<Impl>(this, opti
   AddTimer(kLingerCheckMs, [impl = impl_.get()] { impl->CloseLingerers(); });
 }
 
-// Closes libuv's descriptors here and not in Stop, because another thread may still be about to wake a stopped loop,
-// and libuv aborts if that write fails.
+// Closes libuv's descriptors here and not in Stop, because another thread may still be about to
+// wake a stopped loop, and libuv aborts if that write fails.
 Loop::~Loop() {
   Stop();
   if (impl_->unusable.ok())

@@ -91,8 +91,8 @@ class Loop {
   // Returns how long the current iteration has been running, or 0 while the loop polls.
   int64_t busy_us() const;
   int64_t woke_ns() const;  // monotonic start of the current iteration; 0: the loop is polling
-  // Hold keeps a LoopPool from removing this loop until Release, even if it has no connections. Use it while unfinished
-  // work of a closed connection will still return to the loop.
+  // Hold keeps a LoopPool from removing this loop until Release, even if it has no connections. Use
+  // it while unfinished work of a closed connection will still return to the loop.
   void Hold();
   void Release();
   size_t holds() const;
@@ -118,8 +118,8 @@ class Loop {
   std::unique_ptr<Impl> impl_;
 };
 
-// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs one to wake a
-// connection's loop after it has handed on the connection's batch.
+// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs
+// one to wake a connection's loop after it has handed on the connection's batch.
 class LoopHold {
  public:
   explicit LoopHold(Loop& loop) : loop_(loop) { loop_.Hold(); }

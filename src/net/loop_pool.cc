@@ -16,14 +16,14 @@ namespace {
 
 struct Member {
   explicit Member(const LoopOptions& options) : loop(options) {}
-  // Counts present and arriving connections. Reads `promised` first, so that none is missed: an arriving connection is
-  // added to the loop's count before it is subtracted from `promised`.
+  // Counts present and arriving connections. Reads `promised` first, so that none is missed: an
+  // arriving connection is added to the loop's count before it is subtracted from `promised`.
   size_t load() const {
     const size_t coming = promised.load();
     return coming + loop.connection_count();
   }
-  // Returns true if the loop must not be removed. Checks load() first, because a closing connection calls Loop::Hold
-  // before it leaves the count.
+  // Returns true if the loop must not be removed. Checks load() first, because a closing connection
+  // calls Loop::Hold before it leaves the count.
   bool needed() const { return load() > 0 || loop.holds() > 0; }
 
   Loop loop;

@@ -52,8 +52,9 @@ class LoopPool {
   // Passes a connected, non-blocking descriptor to the loop with the fewest connections.
   // adopt(loop, fd) runs there and owns the descriptor (AdoptDescriptor).
   void Place(int fd, std::function<void(Loop&, int fd)> adopt);
-  // Moves the connection to the least loaded loop if its own is being removed, or has at least two connections more.
-  // Returns false if the connection stays. Call this on the connection's loop. `done` is passed to Connection::MoveTo.
+  // Moves the connection to the least loaded loop if its own is being removed, or has at least two
+  // connections more. Returns false if the connection stays. Call this on the connection's loop.
+  // `done` is passed to Connection::MoveTo.
   bool MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done);
 
   Loop& first();

@@ -20,8 +20,8 @@ namespace kiwi::net {
 // Numeric addresses, such as "10.0.0.1" or "::1".
 using HostAddresses = std::vector<std::string>;
 
-// Asks the system for the addresses of `host`, and blocks until it answers. Returns kNetwork if there
-// are none.
+// Asks the system for the addresses of `host`, and blocks until it answers. Returns kNetwork if
+// there are none.
 Result<HostAddresses> LookUpHost(const std::string& host);
 
 struct SocketAddress {

@@ -73,17 +73,20 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
   if (!(exec ? needs.Add(session.multi.queue) : needs.Add(command, args)))
     return {.error = std::string(kCrossSlot)};
 
-  // Check the slot's shard before the leader, so that a shard without a leader still redirects to other shards.
+  // Check the slot's shard before the leader, so that a shard without a leader still redirects to
+  // other shards.
   Placement placement = CheckShard(session, needs);
   if (!placement.error.empty()) return placement;
-  // Pub/sub commands need no redirect to the leader, because any node delivers messages to all nodes.
+  // Pub/sub commands need no redirect to the leader, because any node delivers messages to all
+  // nodes.
   if (!command.Is(commands::kPubsub)) {
     const bool write = exec ? session.multi.queue.has_data_write() : IsDataWrite(command);
     Placement on_node = CheckNode(session, needs.slot, write);
     if (!on_node.error.empty()) return on_node;
     placement.on_replica = on_node.on_replica;
   }
-  // A command that MULTI only queues passes for now. Its EXEC does any waiting, and reports any ClusterModeError.
+  // A command that MULTI only queues passes for now. Its EXEC does any waiting, and reports any
+  // ClusterModeError.
   if (session.multi.Queues(command)) return {};
   if (const std::string_view error = ClusterModeError(command, args); !error.empty())
     return {.error = std::string(error)};
@@ -152,8 +155,9 @@ bool MayCarryPassword(const Command& command, Args args) {
          (command.Is(Special::kHello) && args.size() >= kHelloAuthArgs);
 }
 
-// Returns true if the session's commands may run without asking the leader whether its ACL user has changed. This saves
-// a round trip on servers that use no ACLs, and for the acknowledgements of replicas.
+// Returns true if the session's commands may run without asking the leader whether its ACL user has
+// changed. This saves a round trip on servers that use no ACLs, and for the acknowledgements of
+// replicas.
 bool IsTrusted(const SessionState& session) {
   if (session.login.provisional()) return false;
   const acl::AclUser& user = session.user();
@@ -220,7 +224,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
-  // A PUBLISH after pending writes runs at their log position, so the raft::Guard of those writes checks its user too.
+  // A PUBLISH after pending writes runs at their log position, so the raft::Guard of those writes
+  // checks its user too.
   if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
   if (MayAwaitLeader(batch)) {
     if (batch.has_pending_writes()) return Step::kEndPass;
@@ -228,10 +233,11 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
     return Step::kAwaitRead;
   }
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
-  // While this flag is set, a change of the ACL user can close the connection. Confirming the login clears it.
+  // While this flag is set, a change of the ACL user can close the connection. Confirming the login
+  // clears it.
   batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
-  // A change of users that came just before the flag was set has not closed this connection. In that case, end the
-  // pass, so that the next one checks the login again.
+  // A change of users that came just before the flag was set has not closed this connection. In
+  // that case, end the pass, so that the next one checks the login again.
   if (!batch.session().login.is_current()) return Step::kEndPass;
   return std::nullopt;
 }
@@ -255,7 +261,8 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    // After an elided WATCH (batch.h), the request runs again in the next pass. Log the denial only then, not twice.
+    // After an elided WATCH (batch.h), the request runs again in the next pass. Log the denial only
+    // then, not twice.
     if (!session.multi.elided_watch)
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
@@ -292,8 +299,8 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
 
 namespace {
 
-// Returns true if the request will use the keyspace. An EXEC that cannot run counts as not using it, so that it gets
-// its usual error, such as EXECABORT.
+// Returns true if the request will use the keyspace. An EXEC that cannot run counts as not using
+// it, so that it gets its usual error, such as EXECABORT.
 bool UsesKeyspace(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.multi.can_exec() : IsOnKeyspace(*request.command);
 }
@@ -341,7 +348,8 @@ void Admission::AdmitPass(Batch& batch) {
   Submission& submission = batch.submission;
   if (!batch.requests.on_keyspace() || submission.refused) return;
   if (std::exchange(submission.judged, false)) {
-    // Save a clock read on a net loop: the start of its iteration is precise enough for a queue deadline.
+    // Save a clock read on a net loop: the start of its iteration is precise enough for a queue
+    // deadline.
     const net::Loop* const loop = CurrentLoop();
     const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
     if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
@@ -401,8 +409,9 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Applies the redirects of cluster mode. During an election or just after a restart, the request waits for a leader
-// instead of failing with CLUSTERDOWN. Reads outside cluster mode wait in the same way.
+// Applies the redirects of cluster mode. During an election or just after a restart, the request
+// waits for a leader instead of failing with CLUSTERDOWN. Reads outside cluster mode wait in the
+// same way.
 std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   const Command& command = *request.command;
   Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
@@ -419,7 +428,8 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Returns true if the slot map may be outdated, because the node has not caught up once since its start.
+// Returns true if the slot map may be outdated, because the node has not caught up once since its
+// start.
 bool Admission::MayLackSlotMap() const {
   return gate_->open() && !node_->ReadAllowed() &&
          !node_->FreshWithin(std::numeric_limits<int64_t>::max());
@@ -437,8 +447,9 @@ Step Admission::AwaitSlots(Batch& batch, Request& request) {
   if (batch.next_has_blocked()) return Step::kEndPass;
   if (pass.gave_up_on_slots())
     return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
-  // End the current pass before waiting for the slot. That sends the earlier replies, and keeps the wait from counting
-  // as a timeout for the circuit breaker, which ignores passes that begin with `met_handover` set.
+  // End the current pass before waiting for the slot. That sends the earlier replies, and keeps the
+  // wait from counting as a timeout for the circuit breaker, which ignores passes that begin with
+  // `met_handover` set.
   const bool judged = !std::exchange(pass.met_handover, true);
   if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
   return Step::kAwaitSlots;
@@ -493,10 +504,12 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
 }
 
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
-  // A read after a pending write runs at or after that write's log position, so it needs no proof of freshness.
+  // A read after a pending write runs at or after that write's log position, so it needs no proof
+  // of freshness.
   if (batch.has_pending_writes()) return std::nullopt;
   if (IsFreshEnough(batch, request)) {
-    // The node may have applied a change of users since Admit. The next pass then admits the request again.
+    // The node may have applied a change of users since Admit. The next pass then admits the
+    // request again.
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
   }
@@ -512,9 +525,9 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   return recorder_->RejectVerbatim(batch, request, error);
 }
 
-// Returns true if this node's data are fresh enough for the batch's reads. All its requests arrived before it began, so
-// one proof by lease or quorum serves them all. ReadGrant::kWeak is not reused, because CLIENT CONSISTENCY may change
-// the connection's demands within the batch.
+// Returns true if this node's data are fresh enough for the batch's reads. All its requests arrived
+// before it began, so one proof by lease or quorum serves them all. ReadGrant::kWeak is not reused,
+// because CLIENT CONSISTENCY may change the connection's demands within the batch.
 bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
   if (node_->ReadAllowed()) {

@@ -27,9 +27,10 @@ namespace kiwi::request {
 
 // --- the state of the node ---
 //
-// ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis, commands that need no data,
-// such as INFO and RAFT.STATUS, still pass: those with the flag `loading`, or, on a node that is fenced from its
-// cluster, those with the flag `stale`. The Authorizer may still refuse them.
+// ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis,
+// commands that need no data, such as INFO and RAFT.STATUS, still pass: those with the flag
+// `loading`, or, on a node that is fenced from its cluster, those with the flag `stale`. The
+// Authorizer may still refuse them.
 
 // The class is thread-safe.
 class ClientGate {
@@ -45,8 +46,9 @@ class ClientGate {
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
   bool fenced() const { return state() == identity::State::kFenced; }
-  // Returns false while the source kShard closes the gate, that is, until this shard has checked in with the cluster.
-  // Until then the whole shard may be an old copy whose ACL still has users that were deleted since.
+  // Returns false while the source kShard closes the gate, that is, until this shard has checked in
+  // with the cluster. Until then the whole shard may be an old copy whose ACL still has users that
+  // were deleted since.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
   // Returns true if the gate will not open soon, so a client should try another node.
   bool needs_operator() const { return state() >= identity::State::kNeedsRecovery; }
@@ -57,8 +59,9 @@ class ClientGate {
   }
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
   std::string Error() const { return "LOADING " + condition().ToString(); }
-  // Returns true if a connection must be closed now, because it was opened before this node was fenced from its
-  // cluster. The client first gets kFarewellMs to receive the error. Both times are monotonic.
+  // Returns true if a connection must be closed now, because it was opened before this node was
+  // fenced from its cluster. The client first gets kFarewellMs to receive the error. Both times are
+  // monotonic.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
     const int64_t fenced_ms = fenced_ms_.load(std::memory_order_relaxed);
     return fenced() && created_ms <= fenced_ms && now_ms - fenced_ms > kFarewellMs;
@@ -78,11 +81,13 @@ class ClientGate {
 //
 // Refuses or redirects commands by their keys, as Redis Cluster does, if cluster-enabled is set.
 //
-// With shards, keyspace::SlotStates tells whether this shard owns a slot. The leader runs the commands of all slots
-// that its shard owns. Followers run no commands with keys, except reads of READONLY connections. While no leader is
-// known, those reads run only if they need not be linearizable.
+// With shards, keyspace::SlotStates tells whether this shard owns a slot. The leader runs the
+// commands of all slots that its shard owns. Followers run no commands with keys, except reads of
+// READONLY connections. While no leader is known, those reads run only if they need not be
+// linearizable.
 
-// The result of Redirect::Check. The command may run on this node if `error` is empty and `wait` is kNone.
+// The result of Redirect::Check. The command may run on this node if `error` is empty and `wait` is
+// kNone.
 struct Placement {
   enum class Wait : uint8_t {
     kNone,
@@ -118,8 +123,8 @@ class Redirect {
   bool Serves(const SessionState& session, bool write) const {
     return Serves(node_->leader(), session, write);
   }
-  // Repeats the slot check for a command that has passed Check, because its slot may have moved since. `queue` holds
-  // the transaction's commands if the command is EXEC, and is null otherwise.
+  // Repeats the slot check for a command that has passed Check, because its slot may have moved
+  // since. `queue` holds the transaction's commands if the command is EXEC, and is null otherwise.
   Placement Recheck(const SessionState& session, const commands::Command& command,
                     commands::Args args, const QueuedCommands* queue) const;
 
@@ -154,14 +159,15 @@ class Redirect {
 // - Commands that reveal no data always run.
 // - Until the node has caught up after its start and its shard has checked in, only the recovery
 //   commands run besides those.
-// - After that, reads and writes run. A write is logged with a raft::Guard, so it is skipped if its user has changed.
-//   A linearizable read confirms the login first. A read that accepts stale data shows only data from a log
-//   position at which the login was valid.
+// - After that, reads and writes run. A write is logged with a raft::Guard, so it is skipped if its
+// user has changed.
+//   A linearizable read confirms the login first. A read that accepts stale data shows only data
+//   from a log position at which the login was valid.
 // - Other commands, including the recovery commands, wait for the confirmation. They run without it
 //   if the node is cut off or far behind, so that operators can still work on it.
 //
-// The last rule also applies to confirmed logins, because the user may have lost a permission since the login.
-// Only the default user is exempt, as long as it has all permissions.
+// The last rule also applies to confirmed logins, because the user may have lost a permission since
+// the login. Only the default user is exempt, as long as it has all permissions.
 
 // The class is thread-safe. Only the owner of a batch may pass it or its session in.
 class Authorizer {
@@ -179,8 +185,9 @@ class Authorizer {
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that needs no wait.
   void ConfirmLogin(Batch& batch);
-  // Delays a request, or rejects it, if it must not run while this node's ACL users may be stale (see the class
-  // comment). Call this after CheckLogin and CheckPermissions. Returns nullopt if the request may run.
+  // Delays a request, or rejects it, if it must not run while this node's ACL users may be stale
+  // (see the class comment). Call this after CheckLogin and CheckPermissions. Returns nullopt if
+  // the request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
   // The checks return the text of an error, or an empty string. Call CheckLogin first, because it
@@ -188,7 +195,8 @@ class Authorizer {
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);
-  // Repeats CheckLogin and CheckPermissions for a command that was admitted before its user changed.
+  // Repeats CheckLogin and CheckPermissions for a command that was admitted before its user
+  // changed.
   std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
                       int db);
 
@@ -246,11 +254,11 @@ class Admission {
   bool Serves(const Batch& batch) const;
   // Returns true if Serves() would return true for every batch. Takes no lock.
   bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
-  // Checks that the request, added to the `used_bytes` that its log record already has, stays within
-  // raft::kRecordBytesMax. Other nodes would refuse a larger record.
+  // Checks that the request, added to the `used_bytes` that its log record already has, stays
+  // within raft::kRecordBytesMax. Other nodes would refuse a larger record.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
-  // Checks a request against the current slot states. Used when the applier has skipped the records of the request's
-  // pass, because their raft::Guard failed.
+  // Checks a request against the current slot states. Used when the applier has skipped the records
+  // of the request's pass, because their raft::Guard failed.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
   uint64_t slots_version() const { return slots_.version(); }

@@ -133,7 +133,8 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   return status;
 }
 
-// Writes the key for PlantDivergence. If the write would block and must not, a later entry tries again.
+// Writes the key for PlantDivergence. If the write would block and must not, a later entry tries
+// again.
 void Applier::WritePlantedKey() {
   const std::string value = std::to_string(node_id_);
   const std::string_view args[] = {"set", "planted-divergence", value};
@@ -145,7 +146,8 @@ void Applier::WritePlantedKey() {
   planting_ = false;
 }
 
-// Advances the replicated clock to `time`. The clock never goes back, even if an entry is older than its predecessor.
+// Advances the replicated clock to `time`. The clock never goes back, even if an entry is older
+// than its predecessor.
 void Applier::AdvanceClock(const raft::EntryTime& time) {
   clock_ = {.now_ms = std::max(clock_.now_ms, time.now_ms), .unix_offset_ms = time.unix_offset_ms};
 }
@@ -212,8 +214,9 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     }
     if (reader_.kind() == raft::RecordKind::kOrigin) {
       const raft::Origin& origin = reader_.origin();
-      // These records are a write that this node has forwarded to the leader. TakeForwarded returns its proposal only
-      // once, so applying it must not stop halfway: leave it to a thread that may block.
+      // These records are a write that this node has forwarded to the leader. TakeForwarded returns
+      // its proposal only once, so applying it must not stop halfway: leave it to a thread that may
+      // block.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
       raft::Proposal* const ours = origin.node == node_id_
                                        ? forwarded_->TakeForwarded(origin.run_id, origin.sequence)
@@ -249,8 +252,8 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
                                                                                : WouldWait();
 }
 
-// Skips a poison record and bans its call. Also restarts the keyspace checksum, because later entries may carry the
-// checksum of a node that did apply the record.
+// Skips a poison record and bans its call. Also restarts the keyspace checksum, because later
+// entries may carry the checksum of a node that did apply the record.
 Status Applier::SkipPoisonRecord(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   const std::vector<Args> calls = CallsOf(reader_);
@@ -289,7 +292,8 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
   return {.command = "unknown", .internal = true};
 }
 
-// Reloads the bans from the keyspace. All nodes do so at the same log positions, so they refuse the same calls.
+// Reloads the bans from the keyspace. All nodes do so at the same log positions, so they refuse the
+// same calls.
 void Applier::RefreshBans() {
   keyspace::Records::Text text = records().Find(commands::kBansRecord);
   if (text == bans_text_) [[likely]]
@@ -371,7 +375,8 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   return {};
 }
 
-// Validates against the entry's feature level, so that nodes with different builds skip the same commands.
+// Validates against the entry's feature level, so that nodes with different builds skip the same
+// commands.
 const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   const Command* const command = CommandTable::Get().Find(record.args);
   const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
@@ -381,8 +386,8 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
 }
 
 bool Applier::ReserveMemory(uint64_t bytes) {
-  // With eviction on, reserve without a limit: the follower that forwarded the write has already evicted keys for it,
-  // but this node may not have applied those evictions yet.
+  // With eviction on, reserve without a limit: the follower that forwarded the write has already
+  // evicted keys for it, but this node may not have applied those evictions yet.
   const uint64_t limit = path_->memory.evictor().enabled() ? 0 : path_->memory.limit_bytes();
   return path_->memory.budget().Take(limit, bytes);
 }
@@ -465,7 +470,8 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A blocking command that found nothing has no reply yet, so there is none to delay for woken clients.
+    // A blocking command that found nothing has no reply yet, so there is none to delay for woken
+    // clients.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
@@ -529,8 +535,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
     case RequestState::kWaiting:
       KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  // A script's reply can have any size, so check the output limit. Even if it is exceeded, the remaining requests still
-  // run, because the other nodes apply their writes.
+  // A script's reply can have any size, so check the output limit. Even if it is exceeded, the
+  // remaining requests still run, because the other nodes apply their writes.
   if (replies.size() > kFastBytes) [[unlikely]]
     session.CheckReplyBytes(replies.size());
   if (request.suppressed || batch.pass.found_nothing ||
@@ -562,7 +568,8 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
-  // A net loop leaves a read of a large value to another thread. The value may have grown since the read was attached.
+  // A net loop leaves a read of a large value to another thread. The value may have grown since the
+  // read was attached.
   if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;
@@ -596,8 +603,8 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
   return true;
 }
 
-// Applies the records at the end of a pass that remove expired keys (Batch::RemoveFirst). Returns false if the thread
-// would have to block and must not.
+// Applies the records at the end of a pass that remove expired keys (Batch::RemoveFirst). Returns
+// false if the thread would have to block and must not.
 bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
   Pass& pass = batch.pass;
   std::array<std::string_view, 2> storage;

@@ -44,8 +44,9 @@ class InternalWrite;
 struct Request;
 struct RequestPath;
 
-// Returns true if the records under `guard` take effect: the guard's user has not changed, and neither have the slot
-// states, if the guard demands a version of them. `slots_version` is the current version of the slot states.
+// Returns true if the records under `guard` take effect: the guard's user has not changed, and
+// neither have the slot states, if the guard demands a version of them. `slots_version` is the
+// current version of the slot states.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
 // Returns the number of command and transaction records in `records`.
@@ -59,12 +60,13 @@ class Applier final : public raft::StateMachine {
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
   ~Applier() override;
 
-  // Receives the name and the bytes of each poison record, which all nodes skip because it has crashed or hung one of
-  // them (raft/node/poison_tracker.h). The callback may block.
+  // Receives the name and the bytes of each poison record, which all nodes skip because it has
+  // crashed or hung one of them (raft/node/poison_tracker.h). The callback may block.
   using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
-  // Lets the applier answer clients. Call this before the node starts. `path` is no constructor argument, because it
-  // needs the Raft node, which is created after the applier. It must outlive every call.
+  // Lets the applier answer clients. Call this before the node starts. `path` is no constructor
+  // argument, because it needs the Raft node, which is created after the applier. It must outlive
+  // every call.
   void Connect(RequestPath* path, OnPoisonSkip on_poison_skip);
   // Call this before the node starts. `forwarded` holds the proposals of this node's clients that
   // another node appends to the log.
@@ -108,8 +110,8 @@ class Applier final : public raft::StateMachine {
   struct ApplyPosition {
     keyspace::AccessContext access;
     uint64_t seed = 0;
-    // The position of the next command or transaction within the entry, from which its random seed is derived. Skipped
-    // records count too, so this equals raft::RecordPosition::record.
+    // The position of the next command or transaction within the entry, from which its random seed
+    // is derived. Skipped records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
     uint64_t feature_level = raft::kBaseFeatureLevel;
   };
@@ -135,8 +137,9 @@ class Applier final : public raft::StateMachine {
                 uint64_t db, resp::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
-  // Notifies keyspace listeners and serves the blocked clients that the record has woken. Call this after each command,
-  // transaction or script. `cause` is the batch that proposed the record, or null.
+  // Notifies keyspace listeners and serves the blocked clients that the record has woken. Call this
+  // after each command, transaction or script. `cause` is the batch that proposed the record, or
+  // null.
   void EndRecord(Batch* cause);
   const keyspace::Records& records() const { return keyspace_->records(); }
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
@@ -147,10 +150,11 @@ class Applier final : public raft::StateMachine {
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
   // Returns the error with which a ban refuses the transaction, or an empty string.
   std::string RefuseBanned(const Request& exec) const;
-  // Returns true if Apply must hand over to a thread that may block: the running checkpoint has fallen behind, so the
-  // next change of a key may have to write checkpoint data first.
+  // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
+  // fallen behind, so the next change of a key may have to write checkpoint data first.
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
-  // Returns the table row of a logged write. Returns null if the write is invalid, in which case all nodes skip it.
+  // Returns the table row of a logged write. Returns null if the write is invalid, in which case
+  // all nodes skip it.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
   // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
   resp::ReplyWriter DiscardedReply();
@@ -163,8 +167,8 @@ class Applier final : public raft::StateMachine {
                  resp::ReplyWriter& reply);
   bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
                  resp::ReplyWriter& reply);
-  // Proposes the commands of the blocked clients that the last record has woken. `cause` is that record's batch, or
-  // null. Its reply is delayed until those commands have finished.
+  // Proposes the commands of the blocked clients that the last record has woken. `cause` is that
+  // record's batch, or null. Its reply is delayed until those commands have finished.
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);

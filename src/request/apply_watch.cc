@@ -43,7 +43,8 @@ int HangSignal() { return SIGRTMIN; }
 // blamed on a command.
 thread_local ApplyWatch* t_applying = nullptr;
 
-// The mark file is smaller than a sector and is overwritten in place, so a mark can be written on a full disk.
+// The mark file is smaller than a sector and is overwritten in place, so a mark can be written on a
+// full disk.
 constexpr datadir::SmallFileFormat kMarkFormat = {.name = "apply mark", .magic = "KIWI-MRK"};
 enum MarkFlag : uint8_t { kMarkStuck = 1, kMarkProof = 2, kMarkReplaying = 4 };
 using CommandName = std::array<char, 48>;
@@ -209,7 +210,8 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     struct sigaction action{};
     action.sa_sigaction = OnSignal;
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_RESTART;
-    // The signal mask survives exec, so without SA_NODEFER the restarted process would have this signal blocked.
+    // The signal mask survives exec, so without SA_NODEFER the restarted process would have this
+    // signal blocked.
     action.sa_flags |= SA_NODEFER;
     for (const int number : kFatalSignals) {
       sigaction(number, &action, &g_previous_actions[static_cast<size_t>(number)]);
@@ -228,8 +230,9 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // If the mark could not be written, try to remove the file and carry on. A stale file could falsely prove that a
-  // record was never applied, whereas a missing one only keeps this node from skipping poison records.
+  // If the mark could not be written, try to remove the file and carry on. A stale file could
+  // falsely prove that a record was never applied, whereas a missing one only keeps this node from
+  // skipping poison records.
   if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
@@ -261,7 +264,8 @@ bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) co
   return pwrite(fd_, bytes.view().data(), bytes.view().size(), 0) == std::ssize(bytes.view());
 }
 
-// Does not sync the file, because an advance mark must survive only a crash of the process, not of the machine.
+// Does not sync the file, because an advance mark must survive only a crash of the process, not of
+// the machine.
 void ApplyWatch::Mark(const Sample& sample) {
   MutexLock lock(file_mu_);
   if (sample.name == nullptr) {
@@ -317,8 +321,8 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
     if (sample.name != nullptr) watch->Fail(sample);
   }
   if (hang) _exit(1);
-  // Pass the signal on to the previous handler, which writes the core dump or a sanitizer's report. A hardware fault
-  // recurs when this handler returns; other signals must be raised again.
+  // Pass the signal on to the previous handler, which writes the core dump or a sanitizer's report.
+  // A hardware fault recurs when this handler returns; other signals must be raised again.
   sigaction(number, &g_previous_actions[static_cast<size_t>(number)], nullptr);
   if (info->si_code <= 0 || number == SIGTRAP) raise(number);
 }
@@ -334,8 +338,8 @@ void ApplyWatch::Fail(const Sample& sample) {
 
 // --- The watching thread ---
 
-// Reads the applier's position without a lock. The result may mix the fields of two records, so the watchdog acts only
-// when two consecutive samples are equal.
+// Reads the applier's position without a lock. The result may mix the fields of two records, so the
+// watchdog acts only when two consecutive samples are equal.
 ApplyWatch::Sample ApplyWatch::TakeSample() const {
   const char* const name = name_.load(std::memory_order_acquire);
   return {.position = {.index = index_.load(std::memory_order_relaxed),
@@ -363,8 +367,8 @@ void ApplyWatch::Run() {
   }
 }
 
-// Detects a hang by CPU time and by the number of samples, not by wall time. So neither a busy machine nor a paused
-// process looks like a hang.
+// Detects a hang by CPU time and by the number of samples, not by wall time. So neither a busy
+// machine nor a paused process looks like a hang.
 void ApplyWatch::Follow(const Sample& sample) {
   const bool traced = sample.position.index <= trace_end_;
   if (!traced) Mark(sample);

@@ -7,9 +7,10 @@
 // cases the record cannot finish after the mark is written, so the mark proves that this node never
 // applied it.
 //
-// The OOM killer runs no handler, so the watchdog also marks a slow record while it is still running. If the process
-// ended while it replayed its log at startup, the next start marks every replayed record before applying it. Such an
-// advance mark is no proof, because the record may have finished.
+// The OOM killer runs no handler, so the watchdog also marks a slow record while it is still
+// running. If the process ended while it replayed its log at startup, the next start marks every
+// replayed record before applying it. Such an advance mark is no proof, because the record may have
+// finished.
 #pragma once
 
 #include <sys/types.h>
@@ -41,7 +42,8 @@ struct StoredMark {
   std::string Describe() const;
 };
 
-// Reads the mark file in `dir`. Returns an empty mark if the file is missing or damaged, or belongs to another log.
+// Reads the mark file in `dir`. Returns an empty mark if the file is missing or damaged, or belongs
+// to another log.
 StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id);
 // Removes the file durably, if there is one.
 Status RemoveApplyMark(const std::string& dir);
@@ -84,8 +86,9 @@ class ApplyWatch {
   void EndRecord() { name_.store(nullptr, std::memory_order_relaxed); }
   void EndEntry();
 
-  // Suspends the ApplyWatch while the applying thread does work that is not part of the log record, such as a read in a
-  // transaction, so that a crash there is not blamed on the record. Does nothing on other threads.
+  // Suspends the ApplyWatch while the applying thread does work that is not part of the log record,
+  // such as a read in a transaction, so that a crash there is not blamed on the record. Does
+  // nothing on other threads.
   class Suspension {
    public:
     Suspension();
@@ -101,7 +104,8 @@ class ApplyWatch {
     std::string command;  // "position=INDEX:RECORD command=NAME"
     int64_t ms = 0;
   };
-  // Returns the current command if it has been running for a second or more. Any thread may call this.
+  // Returns the current command if it has been running for a second or more. Any thread may call
+  // this.
   std::optional<Stall> stall() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -123,10 +127,12 @@ class ApplyWatch {
   // Sleeps until the next sample. Returns false if the thread must stop.
   bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
-  // Writes an advance mark for a record that has not failed yet. A sample without a name clears the mark.
+  // Writes an advance mark for a record that has not failed yet. A sample without a name clears the
+  // mark.
   void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
   Status OpenAndSync() KIWI_REQUIRES(file_mu_);
-  // Writes the mark file without syncing it. Returns false on failure. A signal handler may call this.
+  // Writes the mark file without syncing it. Returns false on failure. A signal handler may call
+  // this.
   bool Write(const raft::ApplyMark& mark, std::string_view command) const KIWI_REQUIRES(file_mu_);
 
   // Constant after Open and Start.

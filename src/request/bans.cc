@@ -17,7 +17,8 @@ namespace {
 
 constexpr size_t kBanNameBytesMax = 64;
 
-// Returns the SHA-1 of the script or the name of the function that the call runs, or an empty string.
+// Returns the SHA-1 of the script or the name of the function that the call runs, or an empty
+// string.
 std::string ProgramOf(Args call) {
   const Args args = InnerArgs(call);
   return args[0] == kLoggedScript && args.size() > 1 ? LoggedProgramName(args[1]) : "";
@@ -28,8 +29,8 @@ uint64_t HashProgram(Args call) {
   return program.empty() ? 0 : Checksum64(program);
 }
 
-// Hashes the calls so that a retry gets the same hash. Ignores the ONCE wrapper, the case of the command name, and
-// whether a script is given by its text or its SHA-1.
+// Hashes the calls so that a retry gets the same hash. Ignores the ONCE wrapper, the case of the
+// command name, and whether a script is given by its text or its SHA-1.
 uint64_t HashCalls(LoggedCalls calls) {
   uint64_t hash = 0;
   for (const Args call : calls) {

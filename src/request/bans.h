@@ -1,6 +1,7 @@
-// A record that has crashed or hung the server is a poison record: all nodes skip it (docs/decisions/048-poison-records.md). Its
-// call is then banned, because a client that retries the call would stop the cluster again. The bans are stored in the
-// keyspace, so all nodes refuse the same calls.
+// A record that has crashed or hung the server is a poison record: all nodes skip it
+// (docs/decisions/048-poison-records.md). Its call is then banned, because a client that retries
+// the call would stop the cluster again. The bans are stored in the keyspace, so all nodes refuse
+// the same calls.
 #pragma once
 
 #include <cstdint>
@@ -25,7 +26,8 @@ Args InnerArgs(Args args);
 // The logged commands of one record: a single one, or the writes of a transaction.
 using LoggedCalls = std::span<const Args>;
 
-// Returns the name under which operators see the record: its command, "exec", or a script's SHA-1 or function name.
+// Returns the name under which operators see the record: its command, "exec", or a script's SHA-1
+// or function name.
 std::string NameOfRecord(LoggedCalls calls);
 
 class Bans {
@@ -37,12 +39,13 @@ class Bans {
   explicit Bans(const keyspace::Records::Text& text);
   static auto Fields(auto& b) { return std::tie(b.poison_skipped_, b.bans_); }
 
-  // Bans the record's call. If the same script already has a ban, the new ban covers every call of that script.
-  // Evicts the oldest ban if there are too many.
+  // Bans the record's call. If the same script already has a ban, the new ban covers every call of
+  // that script. Evicts the oldest ban if there are too many.
   void Add(std::string position, LoggedCalls calls);
   // Returns false if there is no such ban.
   bool Lift(std::string_view position);
-  // Returns the error reply if the record, or one of its commands, is banned. Otherwise returns an empty string.
+  // Returns the error reply if the record, or one of its commands, is banned. Otherwise returns an
+  // empty string.
   std::string Refusal(LoggedCalls calls) const;
 
   bool empty() const { return bans_.empty(); }

@@ -87,8 +87,9 @@ void Batch::Reset() {
 
 uint64_t Batch::BeginPass(uint64_t slots_version) {
   pass.Begin();
-  // A request that continues after uploading its large arguments is not admitted again. So keep the version of the slot
-  // states under which it was admitted: its record is then skipped if the slots have changed since.
+  // A request that continues after uploading its large arguments is not admitted again. So keep the
+  // version of the slot states under which it was admitted: its record is then skipped if the slots
+  // have changed since.
   if (!IsUploaded(pass.next)) pass.slots_version = slots_version;
   outcome.deferred.copies_left() = kMaxBytesAtOnce;
   return pass.timer.Restart();
@@ -155,8 +156,8 @@ Step Batch::LogWrite(Request& request) {
   return next_blocks() ? EndPassAfterRequest() : Step::kDone;
 }
 
-// Decides whether CLIENT REPLY drops the request's reply. Decides only once, even if the request runs again, because
-// each call of DropsReply uses up one skipped reply.
+// Decides whether CLIENT REPLY drops the request's reply. Decides only once, even if the request
+// runs again, because each call of DropsReply uses up one skipped reply.
 void Batch::DecideSuppression(Request& request) {
   if (std::exchange(request.suppression_decided, true)) return;
   const bool sends_messages =

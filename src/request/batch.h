@@ -13,13 +13,15 @@
 //
 // An owner must not touch the batch after handing it on, because another thread may own it already.
 //
-// A batch is executed in passes. A pass goes through the requests in order. It answers a request at once if it can, and
-// encodes writes for the log. A short read that follows a write of the same pass is "attached": the applier runs it at
-// that write's log position. A short script that cannot write is attached too.
+// A batch is executed in passes. A pass goes through the requests in order. It answers a request at
+// once if it can, and encodes writes for the log. A short read that follows a write of the same
+// pass is "attached": the applier runs it at that write's log position. A short script that cannot
+// write is attached too.
 //
-// No other client's write can come between the requests of a pass. So a WATCH that follows a write is "elided": it
-// registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or UNWATCH without another write.
-// Otherwise the pass is rewound to end before the WATCH, and the next pass runs the WATCH normally.
+// No other client's write can come between the requests of a pass. So a WATCH that follows a write
+// is "elided": it registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or
+// UNWATCH without another write. Otherwise the pass is rewound to end before the WATCH, and the
+// next pass runs the WATCH normally.
 //
 // A pass also ends in these cases:
 //   - A slow request must see the pass's writes.
@@ -217,8 +219,8 @@ class BlockedWait {
 class Batch;
 struct LargeArgs;  // upload.h
 
-// Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the ACL user or the slot
-// states have changed. A `slots_version` of 0 accepts any slot states.
+// Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the
+// ACL user or the slot states have changed. A `slots_version` of 0 accepts any slot states.
 inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
   return user_digest + slots_version;
 }
@@ -244,8 +246,8 @@ enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 // the wait fails.
 enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
 
-// The timing and circuit breaker state of one pass, set when the session submits it. Admission::AdmitPass updates
-// `refused` when the pass leaves the queue.
+// The timing and circuit breaker state of one pass, set when the session submits it.
+// Admission::AdmitPass updates `refused` when the pass leaves the queue.
 struct Submission {
   int64_t since_ns = 0;
   bool timed = false;  // The response time is measured.
@@ -268,14 +270,15 @@ struct Pass {
   bool slow = false;       // Applying the pass may take long.
   // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // Set by the applier if the pop of a woken client replied with an error, perhaps because one of its keys has changed
-  // its type. The command then checks all its keys again, before it fails or blocks again.
+  // Set by the applier if the pop of a woken client replied with an error, perhaps because one of
+  // its keys has changed its type. The command then checks all its keys again, before it fails or
+  // blocks again.
   bool retry_keys = false;
   std::string encoded;       // The records for the log.
   std::string side;          // Replies that must wait for those of earlier writes.
   uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
-  // The version of the slot states before the first request was admitted. All nodes skip the pass's records if the
-  // version has changed by the time they are applied.
+  // The version of the slot states before the first request was admitted. All nodes skip the pass's
+  // records if the version has changed by the time they are applied.
   uint64_t slots_version = 0;
   bool skipped = false;  // The raft::Guard failed, so the records must be proposed again.
   // Expired keys that the last records of the pass remove before the next request runs.
@@ -292,9 +295,10 @@ struct Pass {
   };
   Reservation reservation;
   LapTimer timer;
-  // Delays the reply to a write until the blocked clients that it woke are served, so that the writer's next command
-  // sees the popped elements gone, as in Redis. Points to the writer's batch, and is shared by that batch and the woken
-  // ones. Dropping the last reference returns the writer's batch to its session.
+  // Delays the reply to a write until the blocked clients that it woke are served, so that the
+  // writer's next command sees the popped elements gone, as in Redis. Points to the writer's batch,
+  // and is shared by that batch and the woken ones. Dropping the last reference returns the
+  // writer's batch to its session.
   std::shared_ptr<Batch> held_reply;
 
   // --- for the rest of the batch ---
@@ -375,8 +379,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   commands::Args LoggedArgsOf(const Request& request) const {
     return request.logged_args.empty() ? ArgsOf(request) : commands::Args(request.logged_args);
   }
-  // Returns true if maxmemory applies to the next request. It does not apply to a woken blocking command, such as
-  // BLMOVE, which only moves an element.
+  // Returns true if maxmemory applies to the next request. It does not apply to a woken blocking
+  // command, such as BLMOVE, which only moves an element.
   bool NeedsMemory(const Request& next) const {
     return next.command->Is(commands::kDenyOom) && !next_has_blocked();
   }
@@ -398,7 +402,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   Step MoveToWorker();
   // Ends the pass with records that remove keys.
   Step RemoveFirst(std::vector<Removal> removals);
-  // Ends the pass with a no-op record, so that the next request runs after all earlier entries are applied.
+  // Ends the pass with a no-op record, so that the next request runs after all earlier entries are
+  // applied.
   Step AwaitBarrier() { return RemoveFirst({{.time_only = true}}); }
 
   // Appends a reply from `pass.side` to the replies. The applier calls this once it has answered

@@ -44,8 +44,8 @@ bool LogsBlockingCommand(const Batch& batch) {
          batch.requests[batch.pass.begin].state != RequestState::kAnswered;
 }
 
-// Returns true if the request may run in the same pass after an elided WATCH (batch.h). It must change no key before
-// EXEC, so that TakeBackWatch can undo it.
+// Returns true if the request may run in the same pass after an elided WATCH (batch.h). It must
+// change no key before EXEC, so that TakeBackWatch can undo it.
 bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
   const Command* const command = request.command;
   return command != nullptr && !request.protocol_error &&
@@ -64,14 +64,16 @@ void TakeBackWatch(Batch& batch) {
   }
 }
 
-// Decides once per request whether its keys are tracked, because Decide consumes the CLIENT CACHING flag.
+// Decides once per request whether its keys are tracked, because Decide consumes the CLIENT CACHING
+// flag.
 void DecideTracking(SessionState& session, Request& request) {
   if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
   request.tracked = session.tracking().Decide(*request.command);
 }
 
-// Lets a read propose the deletion of its expired keys again, after a leader change has lost the first proposal.
-// Otherwise the read would return those keys. After kFailuresMax losses, the read is refused.
+// Lets a read propose the deletion of its expired keys again, after a leader change has lost the
+// first proposal. Otherwise the read would return those keys. After kFailuresMax losses, the read
+// is refused.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty()) return;
@@ -201,8 +203,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   request.resp_version = static_cast<uint8_t>(session.resp_version());
   request.db = session.db();
 
-  // Continue a request that was admitted before. A blocked client is admitted again only when one of its keys has an
-  // element, or when this node has stopped serving.
+  // Continue a request that was admitted before. A blocked client is admitted again only when one
+  // of its keys has an element, or when this node has stopped serving.
   if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
   if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
                               (batch.wait.waited() && path_.admission.Serves(batch)))) {
@@ -212,7 +214,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (const auto step = path_.admission.Admit(batch, request)) return *step;
   const Command& command = *request.command;
   if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
-  // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next pass.
+  // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next
+  // pass.
   if (command.Is(commands::kNoAuth) && batch.has_pending_writes()) return Step::kEndPass;
   session.record->last_command.store(command.id, std::memory_order_relaxed);
   if (!command.Is(commands::kTransaction) || request.is_exec()) DecideTracking(session, request);
@@ -234,7 +237,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
     if (const auto step = path_.blocking.AwaitReplicas(batch, request)) return *step;
   }
 
-  // Run the command. MIGRATE is not logged as a write: it runs on this node, and logs its deletions itself.
+  // Run the command. MIGRATE is not logged as a write: it runs on this node, and logs its deletions
+  // itself.
   if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
   if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
@@ -247,7 +251,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   return ExecuteLocally(batch, request);
 }
 
-// Adds a write to the pass's records, unless it changes nothing, is too large, or exceeds maxmemory.
+// Adds a write to the pass's records, unless it changes nothing, is too large, or exceeds
+// maxmemory.
 Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
   // As in Redis, a full server refuses a write even if it would change nothing.
   const bool needs_memory = batch.NeedsMemory(request);
@@ -264,7 +269,8 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
   return batch.LogWrite(request);
 }
 
-// Prepares to log the request's large arguments in pieces (upload.h). Returns nullopt if it has none.
+// Prepares to log the request's large arguments in pieces (upload.h). Returns nullopt if it has
+// none.
 std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& request) {
   if (batch.requests.bytes_held() < kUploadBytesMin) return std::nullopt;
   std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
@@ -286,8 +292,8 @@ Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
   return batch.LogWrite(request);
 }
 
-// Logs a ONCE call. Even a retry or a write that changes nothing is logged, because only the applier can tell whether
-// the receipt of an earlier attempt exists at that log position.
+// Logs a ONCE call. Even a retry or a write that changes nothing is logged, because only the
+// applier can tell whether the receipt of an earlier attempt exists at that log position.
 Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   const commands::Args args = batch.ArgsOf(request);
   if (const std::string error = commands::OnceError(args); !error.empty())
@@ -342,7 +348,8 @@ void BatchRunner::Advance(Batch& batch) {
 void BatchRunner::RunDeferredReply(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   if (batch.session().closed()) {
-    // Drop the unsent reply parts here, on a worker, because that takes locks for which a net loop must not wait.
+    // Drop the unsent reply parts here, on a worker, because that takes locks for which a net loop
+    // must not wait.
     outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
     KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
@@ -352,7 +359,8 @@ void BatchRunner::RunDeferredReply(Batch& batch) {
 }
 
 void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
-  // If the connection is closed or CLIENT PAUSE is on, use an ordinary pass, which ends or continues the wait.
+  // If the connection is closed or CLIENT PAUSE is on, use an ordinary pass, which ends or
+  // continues the wait.
   if (batch.session().closed() || path_.dispatcher.paused()) return path_.dispatcher.Resume(batch);
   batch.BeginPass(path_.admission.slots_version());
   batch.session().SetBlocked(false);
@@ -402,8 +410,9 @@ void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
   ProposeAgain(batch);
 }
 
-// Proposes the records of a pass again, after a failed raft::Guard made all nodes skip them. The pass cannot be split,
-// because some of its requests have already changed the session. So if one must wait for its slot, all do.
+// Proposes the records of a pass again, after a failed raft::Guard made all nodes skip them. The
+// pass cannot be split, because some of its requests have already changed the session. So if one
+// must wait for its slot, all do.
 void BatchRunner::ProposeAgain(Batch& batch) {
   Pass& pass = batch.pass;
   pass.slots_version = path_.admission.slots_version();
@@ -416,7 +425,8 @@ void BatchRunner::ProposeAgain(Batch& batch) {
     return path_.slot_waits.Add(batch);
   }
 
-  // Propose the raft::Guard even if all records are rejected, because the applier puts the replies in request order.
+  // Propose the raft::Guard even if all records are rejected, because the applier puts the replies
+  // in request order.
   batch.BeginRecords(pass.user_digest);
   for (size_t i = pass.begin; i < pass.next; ++i) {
     Request& request = batch.requests[i];
@@ -444,8 +454,9 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
   return false;
 }
 
-// Rejects a request of a skipped pass, and returns true, if its user has lost the permission or its slot has moved
-// away. If the slot has been frozen since MustAwaitSlots, the request stays, and the pass is skipped once more.
+// Rejects a request of a skipped pass, and returns true, if its user has lost the permission or its
+// slot has moved away. If the slot has been frozen since MustAwaitSlots, the request stays, and the
+// pass is skipped once more.
 bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
   const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
                                                       batch.ArgsOf(request), request.db);
@@ -511,8 +522,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
     if (request.state == RequestState::kAnswered) {
       batch.AppendEarlyReply(request);
     } else if (unknown && !batch.session().reports_unknown()) {
-      // Close the connection instead of replying. Clients take an error as proof that nothing happened, but treat a
-      // broken connection as an unknown outcome.
+      // Close the connection instead of replying. Clients take an error as proof that nothing
+      // happened, but treat a broken connection as an unknown outcome.
       path_.recorder.counters().RecordError(text);
       batch.session().CloseAfterReply();
       break;
@@ -521,9 +532,9 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       path_.recorder.counters().RecordError(text);
     }
   }
-  // The failed pass may have been only a barrier, logged so that the next request could wait for memory. Reject that
-  // request, because its write would fail in the same way. If the outcome is unknown, as after a leader change, let the
-  // request try again instead.
+  // The failed pass may have been only a barrier, logged so that the next request could wait for
+  // memory. Reject that request, because its write would fail in the same way. If the outcome is
+  // unknown, as after a leader change, let the request try again instead.
   if (pass.reservation.awaited && !unknown) {
     pass.encoded.clear();
     path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);
@@ -532,8 +543,9 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   CompleteUnlessHeld(batch);
 }
 
-// Returns the batch to its session, unless its reply is delayed for clients that it woke (Pass::held_reply). `held`
-// is dropped after Complete, so a woken client is answered before the client that woke it.
+// Returns the batch to its session, unless its reply is delayed for clients that it woke
+// (Pass::held_reply). `held` is dropped after Complete, so a woken client is answered before the
+// client that woke it.
 void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);
   if (held.get() != &batch) Complete(batch);

@@ -23,8 +23,9 @@ class BatchRunner {
   void RunPass(Batch& batch);
   // Writes the next portion of the last pass's deferred replies.
   void RunDeferredReply(Batch& batch);
-  // Admits and proposes the command of a blocked client that the applier has woken. `cause` is the batch whose write
-  // woke it, or null. `cause` stays with the caller, but its reply is delayed until the woken command has finished.
+  // Admits and proposes the command of a blocked client that the applier has woken. `cause` is the
+  // batch whose write woke it, or null. `cause` stays with the caller, but its reply is delayed
+  // until the woken command has finished.
   void RunWoken(Batch& batch, Batch* cause);
   // Continues after the writes of a pass have been applied, or have failed as a whole.
   void OnApplied(Batch& batch);
@@ -34,7 +35,8 @@ class BatchRunner {
   // others again. `user_digest` is the user's current digest.
   void OnSkipped(Batch& batch, uint64_t user_digest);
 
-  // Returns true if the batch's next request may write or publish, so that CLIENT PAUSE WRITE must pause it.
+  // Returns true if the batch's next request may write or publish, so that CLIENT PAUSE WRITE must
+  // pause it.
   bool MayReplicate(const Batch& batch) const;
 
  private:

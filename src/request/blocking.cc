@@ -49,8 +49,9 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   WaitEnd end = WaitEnd::kNone;
   {
     MutexLock lock(mu_);
-    // Check whether the wait has already been ended. A thread that ends a wait sets one of these flags before it looks
-    // in waiters_, so either it finds the client there or the flag is seen here.
+    // Check whether the wait has already been ended. A thread that ends a wait sets one of these
+    // flags before it looks in waiters_, so either it finds the client there or the flag is seen
+    // here.
     if (stopping_) end = WaitEnd::kShutdown;
     const SessionState& session = batch.session();
     if (session.closed() || session.input_ended() || session.record->killed())
@@ -71,7 +72,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
         BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
         if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
         if (blocking.version == nullptr || db == nullptr) continue;
-        // Remember the version that this client has seen, so that only a later change of the key wakes the queue.
+        // Remember the version that this client has seen, so that only a later change of the key
+        // wakes the queue.
         const keyspace::Object* const object = db->FindNoTouch(queue.key);
         if (object != nullptr && object->type() == blocking.type) {
           queue.version = blocking.version(*object);
@@ -247,8 +249,8 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
-// Wakes the queues of the changed key. This runs under the key's stripe lock, as Add does, so a client that has found
-// the key empty cannot miss the change.
+// Wakes the queues of the changed key. This runs under the key's stripe lock, as Add does, so a
+// client that has found the key empty cannot miss the change.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
@@ -463,7 +465,8 @@ void ReplicaWaits::Thread() {
 
 namespace {
 
-// A slot handover normally takes milliseconds. The limit is high enough to cover an election in either shard.
+// A slot handover normally takes milliseconds. The limit is high enough to cover an election in
+// either shard.
 constexpr int64_t kSlotWaitNsMax = 5'000'000'000;
 
 }  // namespace
@@ -552,8 +555,9 @@ bool PopsFromAnyKey(const Request& request) {
 
 enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
 
-// Checks whether the blocking command can be answered now. Once it has waited, only a key of the command's type ends
-// the wait. As in Valkey, the command then fails if an earlier key holds another type.
+// Checks whether the blocking command can be answered now. Once it has waited, only a key of the
+// command's type ends the wait. As in Valkey, the command then fails if an earlier key holds
+// another type.
 Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
   const commands::Blocking& blocking = *request.command->spec->blocking;
   const Args args = batch.ArgsOf(request);
@@ -570,8 +574,9 @@ Found FindResult(const Batch& batch, const Request& request, const keyspace::Db&
   return Found::kNothing;
 }
 
-// Returns why the wait has ended, or kNone. Also checks for a disconnect or a timeout itself, because BlockedClients no
-// longer watches a client that it has woken, and that client's pop may have been lost in a leader change.
+// Returns why the wait has ended, or kNone. Also checks for a disconnect or a timeout itself,
+// because BlockedClients no longer watches a client that it has woken, and that client's pop may
+// have been lost in a leader change.
 WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   const BlockedWait& wait = batch.wait;
   if (batch.session().closed()) return WaitEnd::kClosed;
@@ -582,7 +587,8 @@ WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   return attempted && overdue ? WaitEnd::kTimeout : WaitEnd::kNone;
 }
 
-// Returns false for commands on strings, sets, hashes and other types that no blocking command waits for.
+// Returns false for commands on strings, sets, hashes and other types that no blocking command
+// waits for.
 bool MayUseAwaitedTypes(const Command& command) {
   const Group group = command.spec->group;
   return group != Group::kString && group != Group::kSet && group != Group::kHash &&
@@ -648,7 +654,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-  // A resumed client gets here before Admission::Admit. If its slot has moved to another shard, continue, so that Admit redirects it.
+  // A resumed client gets here before Admission::Admit. If its slot has moved to another shard,
+  // continue, so that Admit redirects it.
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
@@ -669,7 +676,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   // the client as blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
-  // Set the alarm even if the command is ready, because it must wait after all if it finds nothing when applied.
+  // Set the alarm even if the command is ready, because it must wait after all if it finds nothing
+  // when applied.
   BlockedWait& wait = batch.wait;
   const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
   const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
@@ -735,7 +743,8 @@ Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::str
 
 bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
   Pass& pass = batch.pass;
-  // An error may mean that a key has changed its type since the wakeup. Retry, so that FindResult checks the keys.
+  // An error may mean that a key has changed its type since the wakeup. Retry, so that FindResult
+  // checks the keys.
   pass.retry_keys = reply.starts_with('-') && batch.wait.waited() &&
                     PopsFromAnyKey(batch.requests[batch.wait.request]);
   const bool null = ReplyWriter::IsNull(reply);

@@ -67,9 +67,9 @@ class BlockedClients final : public keyspace::ChangeListener {
   BlockedClients(Clock* clock, Dispatcher* dispatcher);
   ~BlockedClients() override;  // Calls Stop().
 
-  // Blocks the batch's next command and takes ownership of `batch`. If `db` is set, the command has just found nothing
-  // in it, and the caller still holds the command's stripes. Pass null if a woken command found nothing when it was
-  // applied, and now waits again.
+  // Blocks the batch's next command and takes ownership of `batch`. If `db` is set, the command has
+  // just found nothing in it, and the caller still holds the command's stripes. Pass null if a
+  // woken command found nothing when it was applied, and now waits again.
   void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
   // Resumes the client's batch with `end` as BlockedWait::end(). Does nothing if the client does
   // not wait.
@@ -106,8 +106,9 @@ class BlockedClients final : public keyspace::ChangeListener {
     kFoundNothing,  // The client waits again.
     kFailed,        // The key's state is unknown, so the next client checks it itself.
   };
-  // Reports the result of a batch from TakeServable, so that the next client can be served. Does nothing for other
-  // batches. Unless the outcome is kFailed, the applier must call TakeServable next.
+  // Reports the result of a batch from TakeServable, so that the next client can be served. Does
+  // nothing for other batches. Unless the outcome is kFailed, the applier must call TakeServable
+  // next.
   void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
 
   // Makes the clients whose slots have changed their state check their keys again. The caller holds
@@ -130,14 +131,15 @@ class BlockedClients final : public keyspace::ChangeListener {
 
   BlockedQueue& QueueOf(int db, std::string_view key, const commands::Blocking& blocking,
                         const std::string& name) KIWI_REQUIRES(mu_);
-  // Stops counting a woken batch as in flight. Returns the queue that it was taken from, which may now be idle.
+  // Stops counting a woken batch as in flight. Returns the queue that it was taken from, which may
+  // now be idle.
   BlockedQueue& EndTurn(Batch& batch) KIWI_REQUIRES(mu_);
   void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   Batch* Take(uint64_t client_id) KIWI_REQUIRES(mu_);
-  // Returns the batch of the queue's first client that is not being killed, or null. Killed clients ahead of it move to
-  // `killed`, and the caller must resume them. The queue must have `woken` or `in_flight` set, because it would
-  // otherwise be freed with its last client.
+  // Returns the batch of the queue's first client that is not being killed, or null. Killed clients
+  // ahead of it move to `killed`, and the caller must resume them. The queue must have `woken` or
+  // `in_flight` set, because it would otherwise be freed with its last client.
   Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
   void Thread();
 
@@ -286,22 +288,26 @@ class BlockingController {
         recorder_(recorder),
         clock_(clock) {}
 
-  // These methods make the command wait for its keys, or for other nodes. They return nullopt if it can run now.
-  // Step::kBlocked transfers ownership of `batch`.
+  // These methods make the command wait for its keys, or for other nodes. They return nullopt if it
+  // can run now. Step::kBlocked transfers ownership of `batch`.
   std::optional<Step> AwaitKeys(Batch& batch, Request& request);
   std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
 
-  // Handles the reply of a blocking command that was applied. Returns true if the command must wait again.
+  // Handles the reply of a blocking command that was applied. Returns true if the command must wait
+  // again.
   bool FinishAttempt(Batch& batch, std::string_view reply);
-  // Returns a woken client that found nothing to its old position in the queue. Transfers ownership of `batch`.
+  // Returns a woken client that found nothing to its old position in the queue. Transfers ownership
+  // of `batch`.
   void WaitAgain(Batch& batch);
-  // Ends the wait of a request that has taken no element. If it had been woken, the next client is woken instead.
+  // Ends the wait of a request that has taken no element. If it had been woken, the next client is
+  // woken instead.
   void EndWait(Batch& batch);
 
   // Returns how the write that the request has added to the pass may wake a client.
   Wakes MayWake(const Batch& batch, const Request& request) const;
-  // Returns true if the request must wait for the next pass, because it could see an element that a client woken by
-  // this pass is about to take. `wakes` is the highest result of MayWake in the pass.
+  // Returns true if the request must wait for the next pass, because it could see an element that a
+  // client woken by this pass is about to take. `wakes` is the highest result of MayWake in the
+  // pass.
   bool MaySeeElements(const Batch& batch, const Request& request, Wakes wakes) const;
 
  private:

@@ -137,7 +137,8 @@ void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
 }
 
 void BreakerWatch::Sweep(int64_t now_ns) {
-  // Start with the lowest priority. If two levels fail after a stall, the lower one must open first.
+  // Start with the lowest priority. If two levels fail after a stall, the lower one must open
+  // first.
   for (size_t l = scheduler::kPriorityCount; l-- > 0;) {
     const auto level = static_cast<scheduler::Priority>(l);
     const int64_t timeout_ns = breaker_->timeout_ns(level);

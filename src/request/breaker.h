@@ -1,6 +1,6 @@
-// Connects the circuit breaker (base/scheduler/circuit_breaker.h) to the request path. Breaker is shared
-// by all threads, and a check costs one relaxed load while all levels are closed. Each net loop has
-// a BreakerWatch that reports the outcomes of its batches.
+// Connects the circuit breaker (base/scheduler/circuit_breaker.h) to the request path. Breaker is
+// shared by all threads, and a check costs one relaxed load while all levels are closed. Each net
+// loop has a BreakerWatch that reports the outcomes of its batches.
 #pragma once
 
 #include <array>
@@ -17,8 +17,8 @@ namespace kiwi::request {
 
 struct BreakerSettings {
   scheduler::BreakerOptions circuit;
-  // Limits by priority, without effect for Critical. Both count from the time a batch is queued: timeout_ms until its
-  // replies are ready, and queue_deadline_ms until it starts to run.
+  // Limits by priority, without effect for Critical. Both count from the time a batch is queued:
+  // timeout_ms until its replies are ready, and queue_deadline_ms until it starts to run.
   std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
   std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };
@@ -62,8 +62,8 @@ class Breaker {
     return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
   }
 
-  // Call this while the node knows no leader. Batches that time out meanwhile do not count as failures, because an
-  // election delays them without any overload.
+  // Call this while the node knows no leader. Batches that time out meanwhile do not count as
+  // failures, because an election delays them without any overload.
   void NoteLeaderless(int64_t now_ns) { leaderless_ns_.store(now_ns, std::memory_order_relaxed); }
   bool WasLeaderlessSince(int64_t since_ns) const {
     return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;

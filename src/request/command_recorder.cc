@@ -35,8 +35,9 @@ void CallAuditor::OnFinished(const SessionState& session, const Call& call, std:
     log_->AddCall(session.login.Audited(), inner);
   }
   AuditResult result = error.empty() ? AuditResult::kOk : AuditResult::kError;
-  // Take the log index from the session's internal writes, if any. The current ClientWriteScope may be another
-  // session's, because a thread that waits for an internal write also applies the writes of other clients.
+  // Take the log index from the session's internal writes, if any. The current ClientWriteScope may
+  // be another session's, because a thread that waits for an internal write also applies the writes
+  // of other clients.
   if (const auto* const own = ClientWriteScope::Current(); own != nullptr && own->IsFor(session)) {
     log_index = std::max(log_index, own->log_index());
     if (own->outcome_unknown()) result = AuditResult::kUnknown;
@@ -57,8 +58,8 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
   if (!call) return;
   call->db = command.db;
   call->context = "script";
-  // Beyond kSingleCallsMax, merge calls with the same command and result. Dropping them instead would let a script hide
-  // one call behind many others.
+  // Beyond kSingleCallsMax, merge calls with the same command and result. Dropping them instead
+  // would let a script hide one call behind many others.
   if (nested->size() >= kSingleCallsMax) {
     const auto same =
         std::find_if(nested->begin() + kSingleCallsMax, nested->end(), [&](const AuditCall& other) {
@@ -112,8 +113,8 @@ void CallAuditor::OnFailed(const Batch& batch, const Request& request, std::stri
 
 namespace {
 
-// The statistics of the most recently created CommandRecorder. They count the commands of scripts, which also run
-// without a client: on followers and during a replay.
+// The statistics of the most recently created CommandRecorder. They count the commands of scripts,
+// which also run without a client: on followers and during a replay.
 std::atomic<Stats*> g_script_stats{nullptr};
 thread_local CommandRecorder::Scope* t_script_scope = nullptr;
 
@@ -137,8 +138,8 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
-// Returns true if the call's large arguments can no longer be shown to MONITOR. An Upload frees them, unless a monitor
-// was attached when it began.
+// Returns true if the call's large arguments can no longer be shown to MONITOR. An Upload frees
+// them, unless a monitor was attached when it began.
 bool HasLostInput(const Batch& batch, const Call& call) {
   return batch.large_args != nullptr && !batch.large_args->keeps_input &&
          batch.ArgsOf(batch.requests[batch.large_request]).data() == call.args.data();
@@ -196,7 +197,8 @@ Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
 }
 
 Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
-  // After an elided WATCH (batch.h), end the pass instead. The request runs again, and is rejected only once, there.
+  // After an elided WATCH (batch.h), end the pass instead. The request runs again, and is rejected
+  // only once, there.
   if (batch.session().multi.elided_watch) return Step::kEndPass;
   AuditRejected(batch, request, error);
   return AnswerRejected(batch, request, error);
@@ -210,8 +212,8 @@ void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
 }
 
 Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
-  // A rejection aborts the open transaction only if the request is running for the first time. A request that is
-  // rejected while its pass is proposed again was sent before that MULTI.
+  // A rejection aborts the open transaction only if the request is running for the first time. A
+  // request that is rejected while its pass is proposed again was sent before that MULTI.
   if (request.state == RequestState::kWaiting) {
     MultiState& multi = batch.session().multi;
     if (request.is_exec()) multi.End();
@@ -328,7 +330,8 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   }
 }
 
-// Passes slow or large calls to on_slow_. A script's commands come first, because they end before the script.
+// Passes slow or large calls to on_slow_. A script's commands come first, because they end before
+// the script.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
     for (const SlowCall& slow : script_->slow_calls) {

@@ -111,8 +111,8 @@ class CommandRecorder {
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
   void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
 
-  // Shows a call to MONITOR that does not run now, because it blocks or is rejected. A blocked call is not shown again
-  // when it finally runs.
+  // Shows a call to MONITOR that does not run now, because it blocks or is rejected. A blocked call
+  // is not shown again when it finally runs.
   void Show(const Batch& batch, const Call& call);
   bool monitored() const { return monitors_->any(); }
 
@@ -139,8 +139,8 @@ class CommandRecorder {
   std::atomic<int64_t> large_reply_bytes_{std::numeric_limits<int64_t>::max()};
 };
 
-// Reports one call to the CommandRecorder. Create a Scope before running the call, and call Finish afterwards. Without
-// Finish the call is not reported, so it may be run again.
+// Reports one call to the CommandRecorder. Create a Scope before running the call, and call Finish
+// afterwards. Without Finish the call is not reported, so it may be run again.
 class CommandRecorder::Scope {
  public:
   // The call will append its reply to `replies`.
@@ -177,7 +177,8 @@ class CommandRecorder::Scope {
     std::vector<std::string> args;
     CallSize size;
   };
-  // Collects the commands that a script calls. They are reported only by Finish, because the script may be run again.
+  // Collects the commands that a script calls. They are reported only by Finish, because the script
+  // may be run again.
   struct NestedCommands {
     Scope* outer = nullptr;
     std::vector<connection::PushMessage> monitor_lines;

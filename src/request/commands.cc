@@ -212,7 +212,8 @@ bool FilterParser::ParseProperty(std::string_view name, std::string_view value) 
   return Fail(kSyntaxError);
 }
 
-// Closes the matching clients and returns their number. The caller's own connection closes after the reply.
+// Closes the matching clients and returns their number. The caller's own connection closes after
+// the reply.
 size_t Kill(Context& ctx, const ClientFilter& filter) {
   const uint64_t self = ctx.session->id();
   if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
@@ -280,7 +281,8 @@ bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
   return parser.Check(ctx);
 }
 
-// Returns an error if the options conflict with each other or with `present`, which may be null. Otherwise returns "".
+// Returns an error if the options conflict with each other or with `present`, which may be null.
+// Otherwise returns "".
 std::string FindConflict(const TrackingOptions& wanted, const TrackingOptions* present) {
   constexpr std::string_view kSwitch =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
@@ -641,8 +643,8 @@ constexpr CommandSpec kClientCommands[] = {
 
 // --- WAIT and WAITAOF ---
 
-// Replies with the number of other nodes whose logs have the connection's last write. The handler does not wait:
-// BlockingController::AwaitReplicas has done that already.
+// Replies with the number of other nodes whose logs have the connection's last write. The handler
+// does not wait: BlockingController::AwaitReplicas has done that already.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   int64_t timeout_ms = 0;

@@ -30,7 +30,8 @@ void Pauses::End(int64_t since_ns, int64_t now_ns) {
   }
 }
 
-// now_ and began_us_ are not updated together atomically, so the difference can be negative and is clamped at 0.
+// now_ and began_us_ are not updated together atomically, so the difference can be negative and is
+// clamped at 0.
 int64_t Pauses::current_us(int64_t now_ns) const {
   const auto count = static_cast<int64_t>(now_.load(kRelaxed));
   return std::max<int64_t>(0, count * (now_ns / 1000) - began_us_.load(kRelaxed));
@@ -130,14 +131,16 @@ int64_t LoopState::TakeDelayUs() {
   const uint64_t events = stats.reads + stats.tasks;
   const bool idle = events == seen_events_;
   seen_events_ = events;
-  // iteration_us is a moving average, and is stale on an idle loop. busy_us shows a long iteration immediately.
+  // iteration_us is a moving average, and is stale on an idle loop. busy_us shows a long iteration
+  // immediately.
   return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
 }
 
 // --- the dispatcher ---
 
 SubmitResult Dispatcher::Submit(Batch& batch) {
-  // A batch that only continues its deferred replies is still counted in under_way_, and needs no further checks.
+  // A batch that only continues its deferred replies is still counted in under_way_, and needs no
+  // further checks.
   if (batch.outcome.deferred.pending()) {
     Resume(batch);
     return {};
@@ -151,8 +154,8 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     PushWithoutWaiting(batch, affinity);
     return {};
   }
-  // Queue a slow batch behind the pending fast ones. They run only at the end of the loop's iteration, so an idle
-  // worker would otherwise run the slow batch first.
+  // Queue a slow batch behind the pending fast ones. They run only at the end of the loop's
+  // iteration, so an idle worker would otherwise run the slow batch first.
   if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
     return {};
   return {.wait_id = channel_.Push(&batch, batch.priority(), affinity)};

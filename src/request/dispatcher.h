@@ -187,8 +187,8 @@ class LoopState {
   // Returns the mean response time since the last call, or -1 if no timed batch has finished. Only
   // one thread may call this and TakeDelayUs, but it need not be the loop's.
   int64_t TakeResponseUs();
-  // Returns the duration of the loop's running iteration or of its average one, whichever is longer. The average is
-  // ignored if the loop has been idle since the last call.
+  // Returns the duration of the loop's running iteration or of its average one, whichever is
+  // longer. The average is ignored if the loop has been idle since the last call.
   int64_t TakeDelayUs();
 
  private:
@@ -230,8 +230,8 @@ class Dispatcher {
   SubmitResult Submit(Batch& batch);
   // Gives a batch that still waits for room back to its session. Returns false if it is too late.
   bool Withdraw(scheduler::WaitId wait_id, scheduler::Priority priority);
-  // Queues a batch for a further pass or after a wait. If the queue of its priority is full, a fast batch is queued
-  // with Priority::kCritical instead, and a slow one waits for room.
+  // Queues a batch for a further pass or after a wait. If the queue of its priority is full, a fast
+  // batch is queued with Priority::kCritical instead, and a slow one waits for room.
   void Resume(Batch& batch);
   // Notes that a submitted batch is back in its session with all replies written.
   void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }

@@ -39,13 +39,15 @@ constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
 constexpr uint64_t kSegmentBytesMin = 1 << 20;
 constexpr uint64_t kSegmentBytesMax = 16 << 20;
 constexpr uint64_t kSegmentsPerCheckpoint = 4;
-// The disk reserve holds this many segments. A log that resumes on a full disk takes two, and a checkpoint the rest.
+// The disk reserve holds this many segments. A log that resumes on a full disk takes two, and a
+// checkpoint the rest.
 constexpr uint64_t kSegmentsPerReserve = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
-// A record counts as hung once its CPU time exceeds a fixed minimum, plus a time per unit of apply_work_limit (the
-// slowest unit takes 25 ns), plus a time per byte of the keyspace, since a command may read all data uncharged.
+// A record counts as hung once its CPU time exceeds a fixed minimum, plus a time per unit of
+// apply_work_limit (the slowest unit takes 25 ns), plus a time per byte of the keyspace, since a
+// command may read all data uncharged.
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
@@ -59,8 +61,8 @@ uint64_t ReserveBytesOf(const EngineOptions& options) {
                                options.log_buffer_bytes);
 }
 
-// Encodes commands as the first log entry of a generation or a term. The entry has no timestamp, because earlier
-// entries that are not applied yet may still change the replicated clock's offset.
+// Encodes commands as the first log entry of a generation or a term. The entry has no timestamp,
+// because earlier entries that are not applied yet may still change the replicated clock's offset.
 raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands) {
   if (commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
@@ -72,8 +74,9 @@ raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& comm
   return data;
 }
 
-// Returns true if this node keeps its existing log when it carries out its identity::JoinToken. With the log engine
-// `memory`, the log does not survive the restart, so such a node passes its data on in the staged file instead.
+// Returns true if this node keeps its existing log when it carries out its identity::JoinToken.
+// With the log engine `memory`, the log does not survive the restart, so such a node passes its
+// data on in the staged file instead.
 bool KeepsLog(const datadir::Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
@@ -281,7 +284,8 @@ Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) 
   return Load(*options);
 }
 
-// Sets surviving_checkpoint_ to the newest intact checkpoint. That may be a snapshot that was about to be installed.
+// Sets surviving_checkpoint_ to the newest intact checkpoint. That may be a snapshot that was about
+// to be installed.
 void Engine::FindSurvivingCheckpoint(const datadir::StateOptions& options) {
   const auto read = [&options](const std::string& name) -> Result<SurvivingCheckpoint> {
     KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(options, name));
@@ -337,8 +341,8 @@ std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
     error = datadir::FindUnreadableFile(PlaceOf(options).log_path);
   }
   const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
-  // If the node that supplies a new cluster's data cannot load its staged file, treat that as damage. The node then
-  // stays up, and the operator can stage a smaller file.
+  // If the node that supplies a new cluster's data cannot load its staged file, treat that as
+  // damage. The node then stays up, and the operator can stage a smaller file.
   const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
                         !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
   if (suspect_ == Suspect::kNone ||
@@ -459,8 +463,8 @@ Status Engine::LoadSurvivingRecords() {
     surviving_.term = summary_.users_term;
     surviving_.index = summary_.users_index;
   }
-  // Right after a restore, the checkpoint still has the ACL users of the backup. Apply the commands of the cluster's
-  // first log entry, which replace them.
+  // Right after a restore, the checkpoint still has the ACL users of the backup. Apply the commands
+  // of the cluster's first log entry, which replace them.
   if (identity_.token && surviving_.index < identity_.first_commit.value_or(0)) {
     for (const auto& command : identity_.token->commands)
       ApplyUserChange(command, surviving_.records);
@@ -553,7 +557,8 @@ Status Engine::SetIdentity(const datadir::Identity& identity) {
   return StoreIdentity();
 }
 
-// Writes the identity file. With the log engine `memory`, it is removed instead, unless a join token is pending.
+// Writes the identity file. With the log engine `memory`, it is removed instead, unless a join
+// token is pending.
 Status Engine::StoreIdentity() {
   MutexLock lock(label_mu_);
   const datadir::Identity now = identity();
@@ -580,8 +585,8 @@ Result<std::string> Engine::ReadUsers() {
   const raft::LogIndex applied = node_->applied_index();
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
-  // A fenced node may be stuck at a record that it cannot apply. Take the user changes from the later entries too,
-  // because it may have acknowledged them.
+  // A fenced node may be stuck at a record that it cannot apply. Take the user changes from the
+  // later entries too, because it may have acknowledged them.
   if (identity().fenced_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
   return commands::EncodeUsers(users);
 }
@@ -616,7 +621,8 @@ Result<std::string> Engine::RefreshStaged() {
   return name;
 }
 
-// Only marks the keyspace for ~Engine to leak, because other threads may use it until the engine is destroyed.
+// Only marks the keyspace for ~Engine to leak, because other threads may use it until the engine is
+// destroyed.
 void Engine::LeaveMemory() { g_left_keyspace = keyspace_.get(); }
 
 Status Engine::OpenLog(const EngineOptions& options) {
@@ -735,7 +741,8 @@ Status Engine::OpenState(const EngineOptions& options) {
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
-  // Check the staged file's name: if this join token failed before, the node may have staged another file since.
+  // Check the staged file's name: if this join token failed before, the node may have staged
+  // another file since.
   if (!identity_.keeps_log() && *found != identity_.token.value().staged)
     return {StatusCode::kCorruption, staged_.path() + " is not the file that the join token names"};
   return staged_.CopyTo(store_->files()).WithContext(staged_.path());
@@ -768,10 +775,11 @@ Status Engine::Load(const EngineOptions& options) {
   }
   if (label_.phase == datadir::DataLabel::Phase::kBeginning) {
     host.meta.membership = first_membership_;
-    // A checkpoint below its membership's index is never sent to other members. So name the index of the entry that
-    // BeginGeneration will add, which they must not miss.
+    // A checkpoint below its membership's index is never sent to other members. So name the index
+    // of the entry that BeginGeneration will add, which they must not miss.
     host.meta.membership.index = applied_index_ + (bootstraps && identity_.donates() ? 1 : 0);
-    // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on disk.
+    // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on
+    // disk.
     {
       const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
@@ -820,8 +828,8 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
       log_->LastIndex(), applied_index_);
   raft::HardState hard_state = initial_.hard_state;
   if (hard_state.term < checkpoint.term) {
-    // Terms and votes are always synced, so a log with an earlier term than the checkpoint is an old copy that may lack
-    // votes. Only the sole voter of a cluster can safely continue with it.
+    // Terms and votes are always synced, so a log with an earlier term than the checkpoint is an
+    // old copy that may lack votes. Only the sole voter of a cluster can safely continue with it.
     if (checkpoint.membership.voters != std::vector<raft::NodeId>{node_id}) {
       suspect_ = Suspect::kLog;
       return {StatusCode::kCorruption, "the log is from an earlier term than the checkpoint"};
@@ -832,9 +840,9 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Bootstraps or recovers the cluster as the identity::JoinToken orders. Commits the whole log under the token's
-// membership, which supersedes all membership changes in the log, and then commits the token's commands. If a later
-// start repeats this, it only appends those commands again.
+// Bootstraps or recovers the cluster as the identity::JoinToken orders. Commits the whole log under
+// the token's membership, which supersedes all membership changes in the log, and then commits the
+// token's commands. If a later start repeats this, it only appends those commands again.
 Status Engine::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;
@@ -843,15 +851,16 @@ Status Engine::BeginGeneration() {
                                            .index = log_->LastIndex() + 1,
                                            .data = EncodeFirstEntry(token.commands)}};
   raft::Membership membership = token.membership;
-  // Snapshots older than the membership's index are never sent, so every node that can become leader has this entry.
+  // Snapshots older than the membership's index are never sent, so every node that can become
+  // leader has this entry.
   identity_.first_commit = membership.index = first.front().index;
   // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
   const raft::HardState hard_state{
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // Drop an apply mark that proves a record was never applied here. With it, this node would skip as poison a record that the
-  // lost members may have acknowledged to a client.
+  // Drop an apply mark that proves a record was never applied here. With it, this node would skip
+  // as poison a record that the lost members may have acknowledged to a client.
   if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(

@@ -39,7 +39,8 @@
 namespace kiwi::request {
 
 struct EngineOptions {
-  // This node's entry in the membership. A node without data and without a raft port bootstraps a cluster of its own.
+  // This node's entry in the membership. A node without data and without a raft port bootstraps a
+  // cluster of its own.
   raft::Member self;
   bool cluster_enabled = false;
   std::string dir = "data";
@@ -62,7 +63,8 @@ struct EngineOptions {
   raft::NodeOptions node;
 };
 
-// Returns the configuration options for EngineOptions, except for `keyspace` and `node`, which define their own.
+// Returns the configuration options for EngineOptions, except for `keyspace` and `node`, which
+// define their own.
 config::Rows EngineRows(EngineOptions& o);
 config::Rows KeySourceRows(storage::KeySource& o);
 
@@ -74,12 +76,12 @@ datadir::DataPlace PlaceOf(const EngineOptions& options);
 class Engine {
  public:
   // Locks the data directory, carries out a pending order to join or bootstrap a cluster
-  // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log, and
-  // loads the last checkpoint. The Raft node is created but not started.
+  // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log,
+  // and loads the last checkpoint. The Raft node is created but not started.
   //
-  // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized node, or
-  // one with damage that no peer can repair, gets an empty engine in memory that belongs to no
-  // cluster.
+  // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized
+  // node, or one with damage that no peer can repair, gets an empty engine in memory that belongs
+  // to no cluster.
   //
   // Returns kBusy if another server holds the lock. `clock` must outlive the engine.
   static Result<std::unique_ptr<Engine>> Open(EngineOptions options, Clock* clock);
@@ -104,49 +106,58 @@ class Engine {
   identity::NodeView Describe(const raft::Member& self) const KIWI_EXCLUDES(identity_mu_);
   datadir::Identity identity() const KIWI_EXCLUDES(identity_mu_);
 
-  // SetIdentity, staged, StageOwn and RefreshStaged wait for the disk, and their calls must not overlap.
+  // SetIdentity, staged, StageOwn and RefreshStaged wait for the disk, and their calls must not
+  // overlap.
 
-  // Replaces the identity and writes it to disk. The new identity takes effect even if the write fails.
+  // Replaces the identity and writes it to disk. The new identity takes effect even if the write
+  // fails.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
   datadir::StagedFile& staged() { return staged_; }
-  // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A node that is fenced from
-  // its cluster applies its whole log first. A damaged node copies its surviving checkpoint.
+  // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A node
+  // that is fenced from its cluster applies its whole log first. A damaged node copies its
+  // surviving checkpoint.
   Status StageOwn();
   // Reads the name of the staged file again and returns it. Describe reports it from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
-  // Sets the commands that this node logs before any others if it becomes leader while the keyspace is not settled
-  // (KeyspaceOptions::settled). They must have no effect on a settled keyspace. Call it before the node starts.
+  // Sets the commands that this node logs before any others if it becomes leader while the keyspace
+  // is not settled (KeyspaceOptions::settled). They must have no effect on a settled keyspace. Call
+  // it before the node starts.
   void SetFirstCommands(std::vector<std::vector<std::string>> commands) {
     first_commands_ = std::move(commands);
   }
 
-  // Returns kNoSpace if the disk is too full for the next start to join or bootstrap a cluster. May block.
+  // Returns kNoSpace if the disk is too full for the next start to join or bootstrap a cluster. May
+  // block.
   Status CheckFreeSpace() const;
-  // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
-  // known ACL users.
+  // Returns the keyspace records that survived disk damage: those of the surviving checkpoint,
+  // updated with the newest known ACL users.
   const keyspace::Records& surviving_records() const { return surviving_.records; }
   // See identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
-  // Returns the ids of the master keys that the stored data need (DataLabel::keys). Never waits for the disk.
+  // Returns the ids of the master keys that the stored data need (DataLabel::keys). Never waits for
+  // the disk.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.
   Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
   // Rewrites the identity file and the log summary under the current key. Returns kAborted after
   // StopScrubber.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
-  // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record crashes or hangs.
+  // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record
+  // crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
-  // Saves the bytes of a skipped poison record for a bug report, unless the data are encrypted. Blocks.
+  // Saves the bytes of a skipped poison record for a bug report, unless the data are encrypted.
+  // Blocks.
   void SavePoisonRecord(std::string_view record) const;
-  // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators are destroyed.
+  // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators
+  // are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
-  // Returns true if the caller must call PersistLossMark, because the node has detected a loss of log entries or has
-  // recovered from one. Also logs advice for the operator while entries are missing and no leader is known. One thread
-  // calls this a few times a second. Never blocks.
+  // Returns true if the caller must call PersistLossMark, because the node has detected a loss of
+  // log entries or has recovered from one. Also logs advice for the operator while entries are
+  // missing and no leader is known. One thread calls this a few times a second. Never blocks.
   bool CheckLossMark();
   // Records whether this node may vote after a restart. It blocks, and calls must not overlap. A
   // failure is logged, and CheckLossMark then returns true again.
@@ -157,8 +168,9 @@ class Engine {
   void AddStats(metrics::Report& out);
 
  private:
-  // The files that count as damaged if OpenData returns kCorruption. kNone means that the checkpoint is intact but
-  // cannot be loaded. A copy from another node would fail in the same way, so no repair is tried.
+  // The files that count as damaged if OpenData returns kCorruption. kNone means that the
+  // checkpoint is intact but cannot be loaded. A copy from another node would fail in the same way,
+  // so no repair is tried.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
   Engine(const EngineOptions& options, Clock* clock);
@@ -189,7 +201,8 @@ class Engine {
   // Checks that all directories in use still exist. Any thread that may block can call this.
   Status CheckFolders() const;
 
-  // Counts the keys of all databases without waiting. For a locked stripe, it reuses the previous count.
+  // Counts the keys of all databases without waiting. For a locked stripe, it reuses the previous
+  // count.
   uint64_t CountKeys();
   void AddKeyspaceStats(metrics::Report& out);
   void AddPersistenceStats(metrics::Report& out);
@@ -209,7 +222,8 @@ class Engine {
   datadir::StagedFile staged_;
   raft::Membership first_membership_;  // The first membership of a new log.
   raft::Membership remembered_;
-  // The description of an uninitialized or damaged disk. Set if an empty engine in memory stands in for it.
+  // The description of an uninitialized or damaged disk. Set if an empty engine in memory stands in
+  // for it.
   std::optional<identity::NodeView> unopened_;
   // The newest checkpoint that survived damage. It may be in quarantine.
   struct SurvivingCheckpoint {

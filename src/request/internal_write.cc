@@ -56,8 +56,8 @@ WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)>
   }
 }
 
-// Sends a change of users, functions or settings to the first shard. An empty reply means that the client's ACL user
-// has changed, so the permission is checked again before the next attempt.
+// Sends a change of users, functions or settings to the first shard. An empty reply means that the
+// client's ACL user has changed, so the permission is checked again before the next attempt.
 WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std::string>& args) {
   constexpr int kAttemptsMax = 10;
   for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {

@@ -54,8 +54,9 @@ class ClientWriteScope {
   }
   void NoteSharedChange(std::string incomplete) { incomplete_ = std::move(incomplete); }
   bool made_shared_change() const { return incomplete_.has_value(); }
-  // Returns the error text if the last change through shared() has not reached all shards, or else an empty string. The
-  // command's handler is told that the change succeeded, so that it undoes nothing. This error then replaces its reply.
+  // Returns the error text if the last change through shared() has not reached all shards, or else
+  // an empty string. The command's handler is told that the change succeeded, so that it undoes
+  // nothing. This error then replaces its reply.
   std::string incomplete() const { return incomplete_.value_or(""); }
 
  private:
@@ -103,12 +104,13 @@ class InternalWrite final : public raft::Proposal {
   // after a series of calls.
   static void ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
                           std::vector<std::string> args, Done done);
-  // Proposes a write that is skipped unless the client's ACL user still has the digest `*user_digest`. If it is
-  // skipped, `*user_digest` is set to the current digest. Otherwise the write reports its log index to `client`. Both
-  // pointers must stay valid until `done` is called.
+  // Proposes a write that is skipped unless the client's ACL user still has the digest
+  // `*user_digest`. If it is skipped, `*user_digest` is set to the current digest. Otherwise the
+  // write reports its log index to `client`. Both pointers must stay valid until `done` is called.
   static void ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
                              ClientWriteScope* client, uint64_t* user_digest, Done done);
-  // Proposes a write for a client of another node. It is skipped unless `user` still has the digest `user_digest`.
+  // Proposes a write for a client of another node. It is skipped unless `user` still has the digest
+  // `user_digest`.
   static void ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
                              const std::string& user, uint64_t user_digest, Done done);
 

@@ -63,8 +63,8 @@ void MemoryBudget::Measure(uint64_t limit) {
 
 namespace {
 
-// A sample of eviction candidates consists of many draws, each of about one leaf of one stripe's table. It must span
-// many stripes, because a hash tag may put all cold keys into one.
+// A sample of eviction candidates consists of many draws, each of about one leaf of one stripe's
+// table. It must span many stripes, because a hash tag may put all cold keys into one.
 constexpr size_t kVictimsPerSample = 64;
 constexpr size_t kKeysPerDraw = 32;
 constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
@@ -73,8 +73,9 @@ constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 1'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// Returns how far below maxmemory background eviction stops. It starts at half that distance from maxmemory. Returns 0
-// for a limit below 1 MB, because the reservations of writes would use up most of such a small headroom.
+// Returns how far below maxmemory background eviction stops. It starts at half that distance from
+// maxmemory. Returns 0 for a limit below 1 MB, because the reservations of writes would use up most
+// of such a small headroom.
 uint64_t Headroom(uint64_t limit) {
   return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
 }
@@ -262,8 +263,8 @@ namespace {
 
 // A pass reserves at least this many bytes at a time, and its small writes share them.
 constexpr uint64_t kReservationBytesMin = 4096;
-// With eviction on, a write is refused outright only if the upper bound of its growth exceeds maxmemory by more than
-// this many bytes, and also by more than maxmemory itself.
+// With eviction on, a write is refused outright only if the upper bound of its growth exceeds
+// maxmemory by more than this many bytes, and also by more than maxmemory itself.
 constexpr uint64_t kBoundSlackBytesMin = 256 << 20;
 
 uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
@@ -309,7 +310,8 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   Growth growth = Estimate(batch, request, /*read_keys=*/false);
   if (TryReserve(batch, growth)) return std::nullopt;
 
-  // Apply the pass's earlier writes before refusing. They may change the keys, or use less than they have reserved.
+  // Apply the pass's earlier writes before refusing. They may change the keys, or use less than
+  // they have reserved.
   if (batch.has_pending_writes()) return Step::kEndPass;
   Release(batch);
   if (growth.depends_on_keys) {
@@ -345,9 +347,9 @@ MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request&
           .depends_on_keys = depends_on_keys};
 }
 
-// Estimates how much memory a transaction adds. The keyspace does not show the effects of its earlier commands yet. So
-// a command that copies values is assumed to copy everything that the earlier ones add, plus the largest value that the
-// transaction copies or moves.
+// Estimates how much memory a transaction adds. The keyspace does not show the effects of its
+// earlier commands yet. So a command that copies values is assumed to copy everything that the
+// earlier ones add, plus the largest value that the transaction copies or moves.
 MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
                                                    bool read_keys) const {
   const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
@@ -376,19 +378,22 @@ MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
       uint64_t& counted = growth_of_key[{queued.db, args[1]}];
       bytes = now - std::min(now, counted);
       counted += bytes;
-      // A later COPY of this key is estimated from its old value, so `added` must include all bytes written here.
+      // A later COPY of this key is estimated from its old value, so `added` must include all bytes
+      // written here.
       new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
     }
     added = AddGrowth(added, new_bytes);
     total.bytes_max = AddGrowth(total.bytes_max, bytes);
-    // Only large bounds count as exact. Small ones are mostly far too high, such as that of PFADD on a sparse value.
+    // Only large bounds count as exact. Small ones are mostly far too high, such as that of PFADD
+    // on a sparse value.
     if (command.spec->growth != nullptr && bytes > kSmallWriteBytes)
       total.demanded_bytes = AddGrowth(total.demanded_bytes, bytes);
   }
   return total;
 }
 
-// Returns the most memory that the command can add, given its keys' current values. The caller holds their stripes.
+// Returns the most memory that the command can add, given its keys' current values. The caller
+// holds their stripes.
 uint64_t MemoryLimiter::GrowthNow(const Command& command, Args args, int db_index) const {
   const keyspace::AccessContext access{.now_ms = node_->ReadTime().now_ms};
   const keyspace::Db db(*keyspace_, db_index, access);
@@ -413,8 +418,8 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   Pass::Reservation& reservation = batch.pass.reservation;
   const uint64_t bytes = RequiredBytes(growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
-    // All writes in flight may together overshoot maxmemory by `allowance`. Test this write with at most half of that,
-    // so that a stream of small writes cannot starve a large one.
+    // All writes in flight may together overshoot maxmemory by `allowance`. Test this write with at
+    // most half of that, so that a stream of small writes cannot starve a large one.
     const uint64_t allowance = GrowthBytesMax();
     if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
       overshoot_bytes_ -= overshoot;
@@ -435,9 +440,10 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
-// Returns true if a write that has evicted keys for itself may run although the data still exceed maxmemory. That is
-// allowed only while the data shrink, because evictions can fail and a write can add more than it has evicted. So the
-// data must stay below a ceiling, which starts just above their size when maxmemory was set, and only falls.
+// Returns true if a write that has evicted keys for itself may run although the data still exceed
+// maxmemory. That is allowed only while the data shrink, because evictions can fail and a write can
+// add more than it has evicted. So the data must stay below a ceiling, which starts just above
+// their size when maxmemory was set, and only falls.
 bool MemoryLimiter::IsBelowCeiling() {
   const uint64_t limit = limit_bytes();
   const uint64_t used = keyspace_->memory_bytes();
@@ -458,8 +464,9 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
   const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
   if (TryReserve(batch, growth, paid)) return std::nullopt;
-  // Refuse the write only if waiting cannot help. Other writes and uploads in flight may hold the memory, and their
-  // keys can be evicted once they are applied, which may even have happened since EvictFor.
+  // Refuse the write only if waiting cannot help. Other writes and uploads in flight may hold the
+  // memory, and their keys can be evicted once they are applied, which may even have happened since
+  // EvictFor.
   request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
                           !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
                           !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
@@ -484,7 +491,8 @@ void MemoryLimiter::Release(Batch& batch) {
   const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
   if (reservation.taken != 0) budget_.Return(reservation.taken);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
-  // A script has added memory without a reservation, so the budget's estimate of free memory is stale.
+  // A script has added memory without a reservation, so the budget's estimate of free memory is
+  // stale.
   if (reservation.incomplete) budget_.Measure(limit_bytes());
 }
 

@@ -52,12 +52,12 @@ class MemoryBudget {
   bool FitsAlone(uint64_t limit, uint64_t bytes) const {
     return MissingBeside(limit, bytes, 0) == 0;
   }
-  // Call Freeing when evictions of `bytes` are proposed, so that writes can already use that memory. Call Freed with
-  // the same number once the evictions are applied or have failed.
+  // Call Freeing when evictions of `bytes` are proposed, so that writes can already use that
+  // memory. Call Freed with the same number once the evictions are applied or have failed.
   void Freeing(uint64_t bytes) { freeing_.fetch_add(bytes, std::memory_order_relaxed); }
   void Freed(uint64_t bytes) { freeing_.fetch_sub(bytes, std::memory_order_relaxed); }
-  // Records how much memory is free. Call this several times a second, so that Take need not sum up the keyspace's
-  // memory while usage is far below the limit.
+  // Records how much memory is free. Call this several times a second, so that Take need not sum up
+  // the keyspace's memory while usage is far below the limit.
   void Measure(uint64_t limit);
 
  private:
@@ -95,11 +95,12 @@ class Evictor {
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
-  // Return true if memory use is above maxmemory, or close to it. Both return false unless the evictor is enabled.
+  // Return true if memory use is above maxmemory, or close to it. Both return false unless the
+  // evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Evicts keys to free memory for a write that adds `bytes`. If the data are far above the limit, it frees little more
-  // than `bytes`, and leaves the excess to EvictAhead.
+  // Evicts keys to free memory for a write that adds `bytes`. If the data are far above the limit,
+  // it frees little more than `bytes`, and leaves the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
   // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already
   // being freed by expiry. `on_reply` gets the result of each record, on the thread that applies or

@@ -20,7 +20,8 @@
 namespace kiwi::commands {
 namespace {
 
-// The prefix of every ONCE receipt. No UTF-8 text begins with it, so ordinary strings are not mistaken for receipts.
+// The prefix of every ONCE receipt. No UTF-8 text begins with it, so ordinary strings are not
+// mistaken for receipts.
 constexpr std::string_view kReceiptMagic = "\xffonce1";
 constexpr size_t kFingerprintBytes = 20;
 constexpr size_t kReceiptReplyBytesMax = 64 << 10;
@@ -59,7 +60,8 @@ bool FindLoggedOnceKeys(Args args, std::vector<int>* positions) {
   return true;
 }
 
-// Estimates the memory of the inner call and its receipt. The reply stored in the receipt is unknown and not counted.
+// Estimates the memory of the inner call and its receipt. The reply stored in the receipt is
+// unknown and not counted.
 uint64_t OnceGrowth(Args args, const keyspace::Db* db) {
   const uint64_t receipt = GrowthOfArgs(args.first(kOnceArgs));
   const std::optional<InnerCall> inner = FindWrappable(args.subspan(kOnceArgs));
@@ -74,7 +76,8 @@ std::string_view OnceClusterModeError(Args args) {
 
 // --- apply ---
 
-// Answers a retry with the reply stored in its receipt. Validates everything, because clients can write to that key.
+// Answers a retry with the reply stored in its receipt. Validates everything, because clients can
+// write to that key.
 void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const LoggedOnce& logged) {
   constexpr std::string_view kNoReceipt = "ERR the receipt key of ONCE holds no valid receipt";
   if (!IsReceipt(object)) return ctx.reply.Error(kNoReceipt);
@@ -92,7 +95,8 @@ void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const Logged
   ctx.reply.buffer().append(rest);
 }
 
-// Runs a call inside ONCE. No part of its reply is deferred, because every node needs the whole reply for the receipt.
+// Runs a call inside ONCE. No part of its reply is deferred, because every node needs the whole
+// reply for the receipt.
 void CallNested(Context& ctx, const InnerCall& call, resp::ReplyWriter& reply) {
   CallHandler(ctx.keyspace, call.command,
               {.args = call.args,
@@ -125,7 +129,8 @@ void RunOnce(Context& ctx) {
   const std::optional<InnerCall> inner = FindLoggedInner(ctx.args);
   if (!inner) return ctx.reply.Error(kSyntaxError);
 
-  // Store no receipt for NOSCRIPT, because the client will load the script and retry with the same receipt key.
+  // Store no receipt for NOSCRIPT, because the client will load the script and retry with the same
+  // receipt key.
   const bool runs = inner->args[0] != kLoggedScript ||
                     !NamesMissingScript(inner->args[1], ctx.keyspace.scripts());
   // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.

@@ -26,8 +26,8 @@ using resp::ReplyWriter;
 
 namespace {
 
-// A large reply is normally written without locks, and starts over if a write interferes. After this many attempts, the
-// read holds its stripes until the reply is complete.
+// A large reply is normally written without locks, and starts over if a write interferes. After
+// this many attempts, the read holds its stripes until the reply is complete.
 constexpr int kDeferredAttemptsMax = 2;
 
 thread_local Random t_random{EntropySeed()};
@@ -45,16 +45,18 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // To see the pending writes, the request must run in the applier or in the next pass. Only short requests may delay
-    // the applier. A read of several keys never counts as short, because their values may grow until it runs.
+    // To see the pending writes, the request must run in the applier or in the next pass. Only
+    // short requests may delay the applier. A read of several keys never counts as short, because
+    // their values may grow until it runs.
     const bool reads_one_key = command.Is(commands::kReadOnly) &&
                                !command.Is(commands::kBlocking) &&
                                (command.spec->keys.last == 1 || call.args.size() == 2) &&
                                command.spec->find_keys == nullptr;
     if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
       return Step::kEndPass;
-    // The pending requests still use the connection's user, protocol and subscriptions, so AUTH, RESET and other
-    // commands that change these wait for the next pass. All such commands have the flag kNoScript.
+    // The pending requests still use the connection's user, protocol and subscriptions, so AUTH,
+    // RESET and other commands that change these wait for the next pass. All such commands have the
+    // flag kNoScript.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
     if (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish)) {
       if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;
@@ -118,7 +120,8 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     return std::nullopt;
   }
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
-  // If ACL users have changed since admission, log the write anyway, so that its raft::Guard checks the user.
+  // If ACL users have changed since admission, log the write anyway, so that its raft::Guard checks
+  // the user.
   if (!batch.session().login.is_current()) return std::nullopt;
   if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
 
@@ -144,7 +147,8 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   return Step::kDone;
 }
 
-// Returns true if the write may create a large value. Ignores scripts, which may take long in the applier anyway.
+// Returns true if the write may create a large value. Ignores scripts, which may take long in the
+// applier anyway.
 bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
   if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
   if (command.Is(commands::kAllStripes | commands::kLogged) ||
@@ -235,8 +239,8 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                .deferred = deferred,
                .script = script},
               reply);
-  // Changing an ACL user closes its subscribers, but misses a client that was admitted and had not subscribed yet. So
-  // check the permission again after subscribing.
+  // Changing an ACL user closes its subscribers, but misses a client that was admitted and had not
+  // subscribed yet. So check the permission again after subscribing.
   if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
       !session.login.unrestricted() &&
       (!session.login.Refresh() ||
@@ -271,18 +275,20 @@ AccessContext ReadPath::Now(keyspace::DueKeys* due) const {
           .due = due};
 }
 
-// A key that expired after the last log entry must be deleted before a client sees it gone, or it could come back after
-// a failover. Keys that expired during a CLIENT PAUSE are deleted by the next read after it, as in Redis.
+// A key that expired after the last log entry must be deleted before a client sees it gone, or it
+// could come back after a failover. Keys that expired during a CLIENT PAUSE are deleted by the next
+// read after it, as in Redis.
 bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
                                const keyspace::DueKeys& due) const {
   return MayExpire(batch, request, due) &&
          (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
 }
 
-// A read waits for deletions only once, because keys that keep expiring could otherwise delay it forever. It does not
-// wait while the log has failed: the replicated clock then stands still, and the keys stay readable. A read that
-// accepts stale data must work without a leader, so it waits only for a key that expired before its bound. Such a key
-// can exist in a state that lacks no write, for example just after a restart of all nodes.
+// A read waits for deletions only once, because keys that keep expiring could otherwise delay it
+// forever. It does not wait while the log has failed: the replicated clock then stands still, and
+// the keys stay readable. A read that accepts stale data must work without a leader, so it waits
+// only for a key that expired before its bound. Such a key can exist in a state that lacks no
+// write, for example just after a restart of all nodes.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
   if (due.expired().empty() || request.expiry_proposed || node_->storage_failed()) return false;
@@ -295,7 +301,8 @@ bool ReadPath::MayExpire(const Batch& batch, const Request& request,
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
   request.expiry_proposed = true;
   if (dispatcher_->paused()) {
-    // CLIENT PAUSE forbids deleting the keys. Log an entry that only advances the clock, which hides them.
+    // CLIENT PAUSE forbids deleting the keys. Log an entry that only advances the clock, which
+    // hides them.
     expired_left_.store(true, std::memory_order_relaxed);
     return batch.AwaitBarrier();
   }
@@ -363,7 +370,8 @@ std::string KeyspaceAccess::Write(int db, std::span<const std::string_view> args
 }
 
 Status KeyspaceAccess::CatchUp() {
-  // Inside a transaction the thread cannot wait, and need not: EXEC was already admitted as a read or a write.
+  // Inside a transaction the thread cannot wait, and need not: EXEC was already admitted as a read
+  // or a write.
   if (ThreadMayBlock() == MayBlock::kNo) return {};
   if (node_.ReadAllowed() || ReadBarrier().Pass(node_)) return {};
   return {StatusCode::kBusy,

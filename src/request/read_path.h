@@ -54,7 +54,8 @@ class ReadPath {
   // unless it is null.
   void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
            commands::DeferredReply* deferred, resp::ReplyWriter& reply);
-  // Run consists of these two steps. A caller that may discard the reply calls Attempt, and Report only if it keeps it.
+  // Run consists of these two steps. A caller that may discard the reply calls Attempt, and Report
+  // only if it keeps it.
   void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
                Lookups* lookups, commands::DeferredReply* deferred, resp::ReplyWriter& reply,
                commands::ScriptRun* script = nullptr);
@@ -68,7 +69,8 @@ class ReadPath {
   // null.
   keyspace::AccessContext Now(keyspace::DueKeys* due) const;
   keyspace::DueKeys NewDueKeys() const { return keyspace::DueKeys(&node_->running_clock()); }
-  // Sets the replicated time that reads record as a key's last access. The cron calls this several times a second.
+  // Sets the replicated time that reads record as a key's last access. The cron calls this several
+  // times a second.
   void SetAccessSecond(int64_t second) {
     access_s_.store(static_cast<uint32_t>(second), std::memory_order_relaxed);
   }
@@ -78,12 +80,14 @@ class ReadPath {
   bool SlotsChanged(const Batch& batch) const {
     return keyspace_->slots().version() != batch.pass.slots_version;
   }
-  // Returns true if the expired keys in `due` must be deleted through the log before the request is answered.
+  // Returns true if the expired keys in `due` must be deleted through the log before the request is
+  // answered.
   bool MustExpireFirst(const Batch& batch, const Request& request,
                        const keyspace::DueKeys& due) const;
   // Returns true if `due` has keys and the request may wait for their deletion.
   bool MayExpire(const Batch& batch, const Request& request, const keyspace::DueKeys& due) const;
-  // Ends the pass with records that delete the expired keys in `due`. The request runs again in the next pass.
+  // Ends the pass with records that delete the expired keys in `due`. The request runs again in the
+  // next pass.
   Step ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due);
   // Notes that all keys that expired during a CLIENT PAUSE are deleted, so reads can stop deleting
   // them.

@@ -44,8 +44,9 @@ bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& t
   return !brings_text;
 }
 
-// Returns true if a message from the script could overtake an earlier PUBLISH of the same pass. That PUBLISH is sent
-// only when this node applies the entry, and other nodes may have run the script by then.
+// Returns true if a message from the script could overtake an earlier PUBLISH of the same pass.
+// That PUBLISH is sent only when this node applies the entry, and other nodes may have run the
+// script by then.
 bool MayOvertakePublish(const Batch& batch, Args args, const ScriptTarget& target) {
   return batch.pass.attached_reads > 0 && MayPublish(args, target);
 }
@@ -73,8 +74,8 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   return Log(batch, request, target);
 }
 
-// Lets the applier run a read-only script after the pass's pending writes. Ends the pass instead if the script's last
-// call was slow, or this one may be.
+// Lets the applier run a read-only script after the pass's pending writes. Ends the pass instead if
+// the script's last call was slow, or this one may be.
 Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& target) {
   if (target.program == nullptr || target.program->habits.slow.load(std::memory_order_relaxed) ||
       !reads_->WritesStaySmall(batch) || ++batch.pass.attached_reads > kAttachedReadsMax) {
@@ -105,8 +106,8 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
   scope.Finish();
 }
 
-// Rejects a script whose declared flags forbid it to run now, and otherwise returns nullopt. Scripts without a shebang
-// line declare nothing, so they fail only when they write.
+// Rejects a script whose declared flags forbid it to run now, and otherwise returns nullopt.
+// Scripts without a shebang line declare nothing, so they fail only when they write.
 std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
                                              const ScriptTarget& target) {
   if (admission_->cluster_enabled() && (target.flags & lua::kNoCluster) != 0) {
@@ -129,7 +130,8 @@ std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
   return admission_->AdmitWrite(batch, request);
 }
 
-// Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go through the log.
+// Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go
+// through the log.
 std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
                                                 const ScriptTarget& target) {
   const Call call = Call::Of(batch, request);
@@ -160,7 +162,8 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       resp::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
-    // Check for moved slots only after the run: a script without keys holds no stripe, so they may change meanwhile.
+    // Check for moved slots only after the run: a script without keys holds no stripe, so they may
+    // change meanwhile.
     if (reads_->SlotsChanged(batch)) {
       replies.resize(begin);
       return Step::kEndPass;
@@ -275,7 +278,8 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
   return std::nullopt;
 }
 
-// Logs the transaction's PUBLISH commands, so that they stay in order with the messages that its scripts publish.
+// Logs the transaction's PUBLISH commands, so that they stay in order with the messages that its
+// scripts publish.
 void ScriptRunner::LogQueuedMessages(Batch& batch) const {
   const std::string_view barrier = batch.requests.Keep(std::to_string(pubsub_->Barrier()));
   QueuedCommands& queue = batch.session().multi.queue;

@@ -32,15 +32,15 @@ class ScriptRunner {
 
   // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
   Step Execute(Batch& batch, Request& request);
-  // Runs and reports a script that cannot write and so is not logged. Used inside a transaction, and by the applier for
-  // a script that follows a write of its pass. The caller holds all stripes.
+  // Runs and reports a script that cannot write and so is not logged. Used inside a transaction,
+  // and by the applier for a script that follows a write of its pass. The caller holds all stripes.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
                   const keyspace::AccessContext& access, resp::ReplyWriter& reply);
   // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
   // nullopt otherwise.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
-  // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. Reserve its memory first.
-  // Returns a step if EXEC must wait or has been rejected.
+  // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. Reserve its
+  // memory first. Returns a step if EXEC must wait or has been rejected.
   std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
   // Sets `request.logged_args` to the logged form of the script call `args` that the request wraps,
   // after its memory was reserved. Returns a step if the request must wait or has been rejected.

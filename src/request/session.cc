@@ -56,8 +56,9 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       last_active_ms_(record_->endpoint.created_ms) {
   connection_->SetHandler(this);
   home_->Add(this);
-  // Log in by client certificate. An empty batch does that, because the login may have to wait for current ACL users,
-  // as AUTH does. No input is parsed until it returns, because the parser's limits depend on the login.
+  // Log in by client certificate. An empty batch does that, because the login may have to wait for
+  // current ACL users, as AUTH does. No input is parsed until it returns, because the parser's
+  // limits depend on the login.
   if (!state_.record->endpoint.certificate_users.empty() && !path_.dispatcher.draining())
     Submit(SystemClock().MonotonicNs(), /*again=*/false);
 }
@@ -125,9 +126,11 @@ void Session::DeleteIfDone() {
     return;
   }
   if (batch_.outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
-  // If the connection was closed because its user was revoked, Refresh writes that to the audit log.
+  // If the connection was closed because its user was revoked, Refresh writes that to the audit
+  // log.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
-  // If the client had been woken from a blocking command, wake the next client in its queue instead.
+  // If the client had been woken from a blocking command, wake the next client in its queue
+  // instead.
   path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
   const std::unique_ptr<Session> owned(this);
 }
@@ -324,8 +327,9 @@ void Session::RunOnLoop() {
     outcome.replies.clear();
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
-  // Send push messages only after the whole batch, not after each pass. A pass may only have prepared the next request,
-  // for example by deleting expired keys, and that request's reply must precede the resulting messages.
+  // Send push messages only after the whole batch, not after each pass. A pass may only have
+  // prepared the next request, for example by deleting expired keys, and that request's reply must
+  // precede the resulting messages.
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   tracer_.AfterPass(answered);
@@ -377,8 +381,9 @@ void Session::OnWithdrawn(int64_t now_ns) {
   home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
 }
 
-// Unregisters the session from its loop before a move. No batch may be in flight. A CLIENT KILL during the move finds
-// the session on no loop, but it sets kCloseSoon first, and Arrive checks that flag.
+// Unregisters the session from its loop before a move. No batch may be in flight. A CLIENT KILL
+// during the move finds the session on no loop, but it sets kCloseSoon first, and Arrive checks
+// that flag.
 void Session::LeaveHome() {
   if (paused_) LeavePause();
   home_->Remove(*this);
@@ -415,7 +420,8 @@ constexpr size_t kCopiedMax = 16 << 10;
 
 }  // namespace
 
-// Sends the queued push messages. They wait for the replies of a running batch, but not for a blocked or paused one.
+// Sends the queued push messages. They wait for the replies of a running batch, but not for a
+// blocked or paused one.
 void Session::OnPushes() {
   if (connection_ == nullptr || moving_) return;
   const bool executes = in_flight_ && !paused_ && !record_->Has(connection::ClientRecord::kBlocked);
@@ -428,8 +434,8 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
-  // An alert from the queue means that subscriptions were revoked. End them only while no batch is in flight, because
-  // the thread that runs the batch owns them.
+  // An alert from the queue means that subscriptions were revoked. End them only while no batch is
+  // in flight, because the thread that runs the batch owns them.
   if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
     std::string notices;
     resp::ReplyWriter writer(&notices, resp3 ? 3 : 2);
@@ -439,8 +445,8 @@ void Session::SendPushes(int64_t now_ms) {
   }
   std::vector<connection::PushMessage> messages;
   if (!queue->Take(&messages)) return CloseOver(ClientLimit::kOutputBuffer);
-  // Drop the messages of a RESP2 client that is no longer subscribed, because it would mistake them for replies. This
-  // happens after a transaction that ended all subscriptions.
+  // Drop the messages of a RESP2 client that is no longer subscribed, because it would mistake them
+  // for replies. This happens after a transaction that ended all subscriptions.
   const bool unexpected = !resp3 && !record_->subscribed() &&
                           !record_->Has(connection::ClientRecord::kMonitor) &&
                           !record_->Has(connection::ClientRecord::kReplica);
@@ -563,9 +569,10 @@ void Session::EndUnread(int64_t now_ns) {
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 
-// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. It must then be closed,
-// or client and server would wait for each other forever, or other clients would wait for its memory. A client that has
-// sent all its requests may read as slowly as it likes.
+// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. It
+// must then be closed, or client and server would wait for each other forever, or other clients
+// would wait for its memory. A client that has sent all its requests may read as slowly as it
+// likes.
 bool Session::IsStuck(int64_t now_ms) {
   const size_t unsent = connection_->unsent_bytes();
   const bool fills_memory =
@@ -664,8 +671,8 @@ void Session::UpdateRecord() {
   record_->reply_buffer_peak.store(reply_peak_, std::memory_order_relaxed);
 }
 
-// Publishes the unsent bytes for CLIENT LIST. Do not call this right after Write(): the loop has not flushed yet, so
-// the value would be too high.
+// Publishes the unsent bytes for CLIENT LIST. Do not call this right after Write(): the loop has
+// not flushed yet, so the value would be too high.
 void Session::UpdateUnsent() {
   record_->unsent_bytes.store(UnsentBytes(), std::memory_order_relaxed);
 }

@@ -1,9 +1,10 @@
 // A session serves one client connection. It parses the input into a batch, submits the batch to
 // the dispatcher, and sends the replies when the batch returns.
 //
-// A batch goes through OnInput, Pump, Submit and then RunOnLoop, which sends the replies and calls Pump again.
-// While the batch is in flight, the session only buffers input, and SessionState belongs to the
-// batch's owner (batch.h). So a close or a move to another loop must wait until the batch is back.
+// A batch goes through OnInput, Pump, Submit and then RunOnLoop, which sends the replies and calls
+// Pump again. While the batch is in flight, the session only buffers input, and SessionState
+// belongs to the batch's owner (batch.h). So a close or a move to another loop must wait until the
+// batch is back.
 #pragma once
 
 #include <cstdint>

@@ -42,7 +42,8 @@ void Login::Confirm() {
   SetUser(user_, user_as_of_);
 }
 
-// A login during a pending delay fails even with the right password. Only AUTHs inside one transaction can do that.
+// A login during a pending delay fails even with the right password. Only AUTHs inside one
+// transaction can do that.
 bool Login::Throttle(bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
@@ -65,7 +66,8 @@ void Login::ByPassword(acl::AclUserRef user, std::string_view password, bool in_
   SetUser(std::move(user), user_as_of_);
 }
 
-// `as_of` is AclUsers::version() from before `user` was looked up, so that a concurrent change is noticed later.
+// `as_of` is AclUsers::version() from before `user` was looked up, so that a concurrent change is
+// noticed later.
 void Login::SetUser(acl::AclUserRef user, uint64_t as_of) {
   if (user_ == nullptr || user_->name != user->name) record_.SetUser(user->name);
   user_ = std::move(user);
@@ -89,7 +91,8 @@ bool Login::Refresh() {
   return true;
 }
 
-// Returns true if the login is still valid for `current`, the user that now has the session's user name.
+// Returns true if the login is still valid for `current`, the user that now has the session's user
+// name.
 bool Login::IsAcceptedBy(const acl::AclUser& current) const {
   if (!provisional_) return current.life == user_->life;
   if (method_ == acl::LoginMethod::kCertificate) return current.rules.on;
@@ -173,7 +176,8 @@ commands::ReadConsistency SessionState::consistency() const {
 }
 
 size_t SessionState::TakeBackElidedWatch() {
-  // Also undo CloseAfterReply: the refused request runs again in the next pass, and closes the connection then.
+  // Also undo CloseAfterReply: the refused request runs again in the next pass, and closes the
+  // connection then.
   multi.open = multi.refused = close_after_reply_ = false;
   multi.queue.Clear();
   return std::exchange(multi.elided_watch, std::nullopt).value_or(0);

@@ -77,19 +77,22 @@ class Login {
   bool is_current() const { return user_as_of_ == services_.users->version(); }
   // Returns true until the login has been checked against ACL users that are known to be current.
   bool provisional() const { return provisional_; }
-  // Returns the index of the user's priority table, to be passed to ClientSettings::DefaultPriority.
+  // Returns the index of the user's priority table, to be passed to
+  // ClientSettings::DefaultPriority.
   size_t priority_table() const { return priority_table_; }
-  // Returns the client and user under which the current command is audited. The views last until the user changes.
+  // Returns the client and user under which the current command is audited. The views last until
+  // the user changes.
   acl::AuditClient Audited() const;
 
   // Looks the user up again if users have changed. Returns false if the user was deleted, or no
   // longer accepts a provisional login.
   bool Refresh();
-  // Ends the provisional state. Call this once the node has applied all ACL changes acknowledged before the login.
+  // Ends the provisional state. Call this once the node has applied all ACL changes acknowledged
+  // before the login.
   void Confirm();
 
-  // Logs in as `user`, whose password the caller has checked. After an AUTH inside EXEC, Audited names the old user
-  // until EndExec.
+  // Logs in as `user`, whose password the caller has checked. After an AUTH inside EXEC, Audited
+  // names the old user until EndExec.
   void ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec);
   void EndExec() { exec_user_.reset(); }
   // Logs in as `user`, who must be enabled and named by the client's certificate.
@@ -176,7 +179,8 @@ class SessionState final : public commands::SessionView {
   bool listens() const { return subscriptions_.any() || replica_.follows(); }
   // Returns true if the client receives the stream of MONITOR or SYNC.
   bool follows() const { return subscriptions_.monitors() || replica_.follows(); }
-  // Forgets the elided WATCH (batch.h), which must exist, and the MULTI after it. Returns the WATCH's request index.
+  // Forgets the elided WATCH (batch.h), which must exist, and the MULTI after it. Returns the
+  // WATCH's request index.
   size_t TakeBackElidedWatch();
   // Marks the client as blocked while one of its commands waits.
   void SetBlocked(bool on);

@@ -1,8 +1,8 @@
 // Counts requests by command and by hash slot, and times their stages.
 //
-// A thread records only into its own block (base/metrics/thread_blocks.h), which takes about 2 ns per
-// command. Readers sum the blocks. A reset stores the sums and subtracts them from then on, so it
-// needs no synchronization with the writers.
+// A thread records only into its own block (base/metrics/thread_blocks.h), which takes about 2 ns
+// per command. Readers sum the blocks. A reset stores the sums and subtracts them from then on, so
+// it needs no synchronization with the writers.
 #pragma once
 
 #include <array>

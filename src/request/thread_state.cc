@@ -42,7 +42,8 @@ HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
 
 namespace {
 
-// RunMoreUrgent returns after this many tasks, so that the long read that it interrupts cannot starve.
+// RunMoreUrgent returns after this many tasks, so that the long read that it interrupts cannot
+// starve.
 constexpr int kTasksBetweenSteps = 4;
 
 thread_local Priority t_level = Priority::kCritical;

@@ -18,7 +18,8 @@ namespace {
 
 constexpr int kPassesWithSpansMax = 8;
 
-// Returns the span's operation name. Unknown commands are hidden, because the name may be anything, even a password.
+// Returns the span's operation name. Unknown commands are hidden, because the name may be anything,
+// even a password.
 std::string OperationOf(const Request& request) {
   if (request.command == nullptr) return "UNKNOWN";
   std::string name(request.command->full_name);
@@ -29,7 +30,8 @@ std::string OperationOf(const Request& request) {
   return name;
 }
 
-// Counts the requests, except a final CLIENT TRACE, which belongs to the next trace rather than to this one.
+// Counts the requests, except a final CLIENT TRACE, which belongs to the next trace rather than to
+// this one.
 size_t CountOperations(const Requests& requests) {
   const commands::Command* const last = requests[requests.size() - 1].command;
   return requests.size() - (last != nullptr && last->Is(commands::Special::kTrace) ? 1 : 0);
@@ -80,7 +82,8 @@ struct BatchTracer::OpenSpan {
   }
 };
 
-// batches_ starts at the client's id, because starting at 0 would time the first batch of every connection.
+// batches_ starts at the client's id, because starting at 0 would time the first batch of every
+// connection.
 BatchTracer::BatchTracer(Batch* batch, StageStats* stages)
     : batch_(*batch), stages_(*stages), batches_(static_cast<uint8_t>(batch->session().id())) {}
 

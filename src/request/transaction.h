@@ -26,7 +26,8 @@ class QueuedCommands {
     std::string refusal;  // If set, EXEC replies with this error and skips the command.
     // The logged form of a script or a message. Empty for other commands.
     std::vector<std::string_view> logged_args;
-    // The write that is logged instead of a command that changes replicated settings. Empty for other commands.
+    // The write that is logged instead of a command that changes replicated settings. Empty for
+    // other commands.
     std::vector<std::string> settings_write;
 
     std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
@@ -112,7 +113,8 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  // The index in the batch of the current pass's first WATCH that was elided, and so registered no keys (batch.h).
+  // The index in the batch of the current pass's first WATCH that was elided, and so registered no
+  // keys (batch.h).
   std::optional<size_t> elided_watch;
 
   // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the

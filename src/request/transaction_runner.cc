@@ -86,7 +86,8 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
-    // With shards, settings cannot change inside a transaction, because that change would have to reach all shards.
+    // With shards, settings cannot change inside a transaction, because that change would have to
+    // reach all shards.
     const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
     session.multi.queue.Add(
         request.command, args,
@@ -106,7 +107,8 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   }
 
   const raft::LogIndex index = node_->applied_index();
-  // Wait until the entry with the client's last write is fully applied, or WATCH would take that write for a change.
+  // Wait until the entry with the client's last write is fully applied, or WATCH would take that
+  // write for a change.
   if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
   std::vector<Watch> watches;
@@ -173,7 +175,8 @@ Step TransactionRunner::Log(Batch& batch, Request& request) {
   request.transaction->AppendRecord(batch.NextRecord());
   batch.pass.slow |= request.transaction->slow();
   batch.LeaveToApplier(request, RequestState::kExec);
-  // End the pass if a command such as SELECT may change the session, because later requests must see that change.
+  // End the pass if a command such as SELECT may change the session, because later requests must
+  // see that change.
   const bool changes_session =
       std::ranges::any_of(request.transaction->queue.commands(), [](const auto& queued) {
         return !queued.command->Is(commands::kWrite | commands::kReadOnly);
@@ -237,7 +240,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
     const QueuedCommands::Queued& queued = queue.commands()[i];
     const std::vector<std::string_view> args = queued.Args();
     const Call call{*queued.command, args, queued.db, exec.tracked};
-    // Commands that scan all keys reply at once. A deferred scan may have to start over, which a transaction cannot do.
+    // Commands that scan all keys reply at once. A deferred scan may have to start over, which a
+    // transaction cannot do.
     auto* const deferred =
         call.command.Is(commands::kAllStripes) ? nullptr : &batch.outcome.deferred;
     reply.set_resp_version(session.resp_version());

@@ -24,7 +24,8 @@ struct TransactionStep;
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class TransactionRunner {
  public:
-  // Returns the internal write that replaces a call which changes replicated settings, or an empty vector.
+  // Returns the internal write that replaces a call which changes replicated settings, or an empty
+  // vector.
   using SettingsWriteOf = std::vector<std::string> (*)(const commands::Command&, commands::Args);
 
   // The collaborators must outlive every call.

@@ -11,7 +11,8 @@ bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessConte
                        const raft::WatchedKey& watch) {
   // The number of databases may have shrunk since WATCH.
   if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
-  // A key counts as changed if its slot is not on this shard now, because another shard may have changed it.
+  // A key counts as changed if its slot is not on this shard now, because another shard may have
+  // changed it.
   if (keyspace.slots().hides(KeySlot(watch.key))) return true;
   const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
   return db.ChangedSince(watch.key, watch.index, watch.existed);

@@ -35,9 +35,9 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
 
 // Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.
 //
-// Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must call
-// `run_write(reply, deferred, client_id)` exactly once. `visit` returns false to skip the remaining
-// steps, which only a transaction without writes may do.
+// Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must
+// call `run_write(reply, deferred, client_id)` exactly once. `visit` returns false to skip the
+// remaining steps, which only a transaction without writes may do.
 template <typename Visit>
 void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                     uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {

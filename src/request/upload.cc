@@ -238,7 +238,8 @@ void Upload::OnReply(const Piece& piece, const WriteResult& result) {
   Advance();
 }
 
-// Handles the result of one piece. Its reply is the number of the argument's bytes that the keyspace holds so far.
+// Handles the result of one piece. Its reply is the number of the argument's bytes that the
+// keyspace holds so far.
 void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   if (!result.ok()) {
     const bool lost = result.status().code() == StatusCode::kUnknownOutcome;
@@ -253,7 +254,8 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
     GiveBackInput();
   }
   if (held >= piece.end) return;
-  // The piece was not appended, because an earlier one was lost. Retry, unless the whole upload was lost.
+  // The piece was not appended, because an earlier one was lost. Retry, unless the whole upload was
+  // lost.
   if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
 }
 
@@ -262,7 +264,8 @@ bool Upload::Repeat() {
   return repeats_ = true;
 }
 
-// Releases the memory reservation for bytes that were uploaded, because the keyspace's usage includes them now.
+// Releases the memory reservation for bytes that were uploaded, because the keyspace's usage
+// includes them now.
 void Upload::ReleaseMemory(uint64_t bytes) {
   Pass::Reservation& reservation = batch_.pass.reservation;
   bytes = std::min(bytes, reservation.taken);
@@ -270,8 +273,8 @@ void Upload::ReleaseMemory(uint64_t bytes) {
   budget_.Return(bytes);
 }
 
-// Frees the pages of the client's input that have been uploaded. The argument's first page stays, because the command
-// logs show its first bytes.
+// Frees the pages of the client's input that have been uploaded. The argument's first page stays,
+// because the command logs show its first bytes.
 void Upload::GiveBackInput() {
   if (args_.keeps_input) return;
   const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());

@@ -25,7 +25,8 @@ namespace kiwi::commands {
 
 inline constexpr std::string_view kUploadCommand = "_upload";           // id size offset bytes
 inline constexpr std::string_view kDropUploadCommand = "_upload-drop";  // id
-// The arguments are: count (position id)... command. The command's arguments at these positions are empty.
+// The arguments are: count (position id)... command. The command's arguments at these positions are
+// empty.
 inline constexpr std::string_view kWithUploadsCommand = "_with-uploads";
 
 inline constexpr std::string_view kUploadLostError =

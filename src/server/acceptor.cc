@@ -82,7 +82,8 @@ Status ClientPorts::Rebind(const std::vector<std::string>& addresses) {
   return status;
 }
 
-// Closes all TCP listeners, and opens them on `addresses`. Closing comes first, because the addresses may overlap.
+// Closes all TCP listeners, and opens them on `addresses`. Closing comes first, because the
+// addresses may overlap.
 Status ClientPorts::Reopen(const std::vector<std::string>& addresses) {
   std::map<PortKind, Listener> old;
   {
@@ -264,8 +265,8 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
   (void)std::make_unique<request::Session>(&services_, connection, std::move(record)).release();
 }
 
-// Asks every loop to close the session, because sessions move between loops. A session that is moving right now finds
-// the kill flag in its ClientRecord.
+// Asks every loop to close the session, because sessions move between loops. A session that is
+// moving right now finds the kill flag in its ClientRecord.
 void Acceptor::KillSession(uint64_t id) {
   services_.loops->ForEachLoop([id](net::Loop& loop) {
     loop.PostFunction(

@@ -44,14 +44,15 @@ struct AcceptorOptions {
 
 config::Rows AcceptorRows(AcceptorOptions& o);
 
-// Owns the TCP ports, which may change while the server runs, and the unix socket. The class is thread-safe.
+// Owns the TCP ports, which may change while the server runs, and the unix socket. The class is
+// thread-safe.
 class ClientPorts {
  public:
   // Receives each accepted socket. Clients of the unix socket count as kPlain.
   using Accept = std::function<void(PortKind kind, int fd)>;
 
-  // Accepts on `loop`, which must outlive this object. The port in `options` is not used. While `accepts`
-  // returns false, clients wait in the backlog.
+  // Accepts on `loop`, which must outlive this object. The port in `options` is not used. While
+  // `accepts` returns false, clients wait in the backlog.
   ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept,
               std::function<bool()> accepts = nullptr);
   ~ClientPorts();  // Calls Close.
@@ -62,7 +63,8 @@ class ClientPorts {
   // After an error, nothing has changed.
   Status MoveTo(PortKind kind, int port) KIWI_EXCLUDES(mu_);
   // Moves all TCP listeners to other addresses. New clients are refused for a moment, and connected
-  // ones stay. After an error, the old addresses are bound again. It must not run concurrently with MoveTo.
+  // ones stay. After an error, the old addresses are bound again. It must not run concurrently with
+  // MoveTo.
   Status Rebind(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
   // Keeps the TCP ports open while the process restarts. Call it before Close.
   void KeepAcrossExec() const KIWI_EXCLUDES(mu_);
@@ -100,7 +102,8 @@ class Acceptor {
            sentinel::SentinelService* sentinel, const tls::Store* tls, Clock* clock,
            request::SessionServices services);
 
-  // Binds the client ports. Clients are accepted once `loop` runs, and while `accepts` returns true. Call it once.
+  // Binds the client ports. Clients are accepted once `loop` runs, and while `accepts` returns
+  // true. Call it once.
   Status Listen(net::Loop* loop, const net::ListenerOptions& options, const PortNumbers& ports,
                 std::function<bool()> accepts);
   // Stops accepting; connected clients stay. Call it before the loop is destroyed.
@@ -110,13 +113,15 @@ class Acceptor {
 
   size_t max_clients() const { return max_clients_; }
   uint64_t failed_handshakes() const { return failed_handshakes_; }
-  // Applies maxclients, protected-mode and tcp-keepalive, but no addresses. Call it before Listen, and after changes.
+  // Applies maxclients, protected-mode and tcp-keepalive, but no addresses. Call it before Listen,
+  // and after changes.
   void SetOptions(const AcceptorOptions& options);
 
  private:
   // Counts a new client, or closes `fd` and returns false if there are too many.
   bool Admit(int fd, bool tls);
-  // Creates the socket's connection on `loop`. If that fails, returns null and undoes the count of Admit.
+  // Creates the socket's connection on `loop`. If that fails, returns null and undoes the count of
+  // Admit.
   net::Connection* Connect(net::Loop& loop, const net::Socket& socket);
   void Accept(PortKind kind, int fd);
   void OnHandshakeFailed(const std::string& peer, const Status& reason);
@@ -135,7 +140,8 @@ class Acceptor {
   LoginThrottle logins_;
   request::SessionServices services_;
   std::unique_ptr<ClientPorts> ports_;
-  // The number of clients that count towards maxclients, including those that wait for a loop or a handshake.
+  // The number of clients that count towards maxclients, including those that wait for a loop or a
+  // handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<bool> protected_mode_{true};
   std::atomic<int> tcp_keepalive_s_{0};

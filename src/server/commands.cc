@@ -24,8 +24,8 @@
 namespace kiwi::commands {
 namespace {
 
-// Lets the pool replace this worker while it waits for a configuration change. Such changes run one at a time, and in a
-// sharded cluster the running one may wait long for shard 1.
+// Lets the pool replace this worker while it waits for a configuration change. Such changes run one
+// at a time, and in a sharded cluster the running one may wait long for shard 1.
 std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;
@@ -158,7 +158,8 @@ void Shutdown(Context& ctx) {
     return std::ranges::count_if(
         options, [name](std::string_view arg) { return EqualsIgnoreCase(arg, name); });
   };
-  // SHUTDOWN ABORT always fails, because a shutdown never waits for replicas and so is never pending.
+  // SHUTDOWN ABORT always fails, because a shutdown never waits for replicas and so is never
+  // pending.
   if (options.size() == 1 && count("abort") == 1)
     return ctx.reply.Error("ERR No shutdown in progress.");
   const auto save = count("save");

@@ -40,11 +40,13 @@
 
 namespace kiwi::server {
 
-// Callbacks to the process that hosts a server. Any thread may call the first two, so those must not block.
+// Callbacks to the process that hosts a server. Any thread may call the first two, so those must
+// not block.
 struct ProcessHooks {
   std::function<void()> request_shutdown;
   std::function<void()> request_restart;
-  // Server::Start calls this once the data are loaded, before it binds the metrics port. It may wait.
+  // Server::Start calls this once the data are loaded, before it binds the metrics port. It may
+  // wait.
   std::function<void()> loaded = [] {};
   Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };

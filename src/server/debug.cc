@@ -1,5 +1,5 @@
-// As in Redis, DEBUG is one command, whose subcommands are not in the command table. So it declares no keys, and takes
-// its locks through KeyspaceView::Read.
+// As in Redis, DEBUG is one command, whose subcommands are not in the command table. So it declares
+// no keys, and takes its locks through KeyspaceView::Read.
 
 #include "server/debug.h"
 
@@ -233,7 +233,8 @@ void DebugLog(Context& ctx) {
 
 void Error(Context& ctx) { ctx.reply.Error(ctx.args[2]); }
 
-// Replies to DEBUG OBJECT with the fields of Redis that apply to Kiwi. Keys never share a value, so refcount is 1.
+// Replies to DEBUG OBJECT with the fields of Redis that apply to Kiwi. Keys never share a value, so
+// refcount is 1.
 void DescribeObject(Context& ctx) {
   std::string text;
   ctx.server->keyspace->Read(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
@@ -276,7 +277,8 @@ struct Population {
   int64_t value_bytes = -1;  // -1 keeps the length of "value:<n>".
 };
 
-// Writes the missing keys of [begin, end) whose slots this node serves. Returns false after writing an error.
+// Writes the missing keys of [begin, end) whose slots this node serves. Returns false after writing
+// an error.
 bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, int64_t end) {
   std::vector<std::string> strings;
   strings.reserve(static_cast<size_t>(end - begin) * 2);
@@ -326,7 +328,8 @@ void Populate(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Kiwi's lists have no such threshold. Redis's tests set it, so the command only checks its argument.
+// Kiwi's lists have no such threshold. Redis's tests set it, so the command only checks its
+// argument.
 void QuicklistPackedThreshold(Context& ctx) {
   uint64_t bytes = 0;
   if (!ParseMemorySize(ctx.args[2], &bytes) || bytes >= uint64_t{1} << 32) {

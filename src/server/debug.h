@@ -8,7 +8,8 @@
 
 namespace kiwi::server {
 
-// Implements the waits that DEBUG subcommands cause. Thread-safe. Every wait ends when the server shuts down.
+// Implements the waits that DEBUG subcommands cause. Thread-safe. Every wait ends when the server
+// shuts down.
 class DebugPauses {
  public:
   explicit DebugPauses(const membership::LocalNode& local) : local_(local) {}

@@ -15,7 +15,8 @@ namespace kiwi::server {
 namespace {
 
 constexpr int64_t kMinClients = 16;
-// Standard streams, the log file, listening sockets, locks, /proc, and files of rewrites and backups.
+// Standard streams, the log file, listening sockets, locks, /proc, and files of rewrites and
+// backups.
 constexpr int64_t kOwnFiles = 48;
 constexpr int64_t kFilesPerLoop = 2;
 // A storage backend's files other than its tables: logs, manifests, folders.
@@ -23,7 +24,8 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Outgoing connections to other nodes. The transport limits the incoming ones.
 constexpr int64_t kToPeers = 32;
-// Connections to and from other shards may each take this fraction (1/32) of the limit of open files.
+// Connections to and from other shards may each take this fraction (1/32) of the limit of open
+// files.
 constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;
@@ -46,13 +48,14 @@ bool RaiseLimit(int64_t wanted) {
   return setrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur >= files;
 }
 
-// Returns the descriptors that TLS needs beyond maxclients: those of its loops, of handshakes on the
-// raft port, and of the HTTPS gateway.
+// Returns the descriptors that TLS needs beyond maxclients: those of its loops, of handshakes on
+// the raft port, and of the HTTPS gateway.
 int64_t TlsDescriptors(const ServerOptions& options) {
   constexpr int64_t kLoops = 4;
   int64_t count = kLoops * kFilesPerLoop;
   if (options.cluster) count += 2 * static_cast<int64_t>(options.cluster->transport.incoming_max);
-  // With TLS, a connection to the metrics port passes through a gateway, which takes further descriptors.
+  // With TLS, a connection to the metrics port passes through a gateway, which takes further
+  // descriptors.
   if (options.metrics.http.behind_gateway) count += 6 * options.metrics.http.connections_max;
   return count;
 }
@@ -79,8 +82,8 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   }
   if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
   if (options->engine.log_engine != "memory") {
-    // The log, the state and, in a cluster, an incoming snapshot each have a backend. Together they get at most half
-    // of the limit.
+    // The log, the state and, in a cluster, an incoming snapshot each have a backend. Together they
+    // get at most half of the limit.
     const int64_t backends = options->cluster ? 3 : 2;
     const int64_t tables =
         std::min<int64_t>(options->engine.max_open_files, limit / 2 / backends - kBackendFiles);

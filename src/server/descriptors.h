@@ -1,5 +1,5 @@
-// Divides the process's file descriptors. Storage, peers and the server itself get theirs first, so that too many
-// clients never make a write fail.
+// Divides the process's file descriptors. Storage, peers and the server itself get theirs first, so
+// that too many clients never make a write fail.
 #pragma once
 
 #include <cstdint>
@@ -10,11 +10,13 @@
 
 namespace kiwi::server {
 
-// Raises the limit of open files as far as maxclients needs. If the system does not allow that, lowers maxclients and
-// the open files of each storage backend as little as possible. Returns kConfig if too few clients would fit.
+// Raises the limit of open files as far as maxclients needs. If the system does not allow that,
+// lowers maxclients and the open files of each storage backend as little as possible. Returns
+// kConfig if too few clients would fit.
 Status ReserveDescriptors(config::Config* config, ServerOptions* options);
 
-// Tries to raise the limit of open files to `reserved + wanted`, and returns how many of the wanted clients fit.
+// Tries to raise the limit of open files to `reserved + wanted`, and returns how many of the wanted
+// clients fit.
 int64_t ClientsThatFit(int64_t wanted, int64_t reserved);
 
 }  // namespace kiwi::server

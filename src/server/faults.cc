@@ -29,8 +29,8 @@ Status PauseProcess(int64_t ms) {
   const pid_t child = fork();
   if (child < 0) return {StatusCode::kIo, "cannot fork"};
   if (child == 0) {
-    // The parent has threads, so only async-signal-safe calls are allowed here. The child closes all
-    // descriptors, because neither the data directory's lock nor a port may outlive the parent.
+    // The parent has threads, so only async-signal-safe calls are allowed here. The child closes
+    // all descriptors, because neither the data directory's lock nor a port may outlive the parent.
     close_range(0, UINT_MAX, 0);
     kill(self, SIGSTOP);
     nanosleep(&pause, nullptr);
@@ -54,8 +54,8 @@ Status NeedsFaultInjectionFs(std::string_view fault) {
               " needs fault.file-layer auto or yes in the configuration, and a restart"};
 }
 
-// Makes this node one end of a link fault that names only one other node. Fails for a link between other nodes, because
-// a node can disturb only its own links.
+// Makes this node one end of a link fault that names only one other node. Fails for a link between
+// other nodes, because a node can disturb only its own links.
 Status CompleteEnds(uint64_t self, FaultOrder* order) {
   if (order->from != 0 && order->from == order->to) {
     return {StatusCode::kInvalidArgument, "FROM and TO name the same node"};
@@ -312,7 +312,8 @@ void ReplyStatus(Context& ctx, const Status& status) {
   ctx.reply.Error("ERR " + std::string(status.message()));
 }
 
-// Returns the fault injector. If fault injection is disabled, replies with an error and returns null.
+// Returns the fault injector. If fault injection is disabled, replies with an error and returns
+// null.
 server::Faults* RequireFaults(Context& ctx) {
   server::Faults* const faults = ctx.server->faults;
   if (faults == nullptr) {
@@ -334,7 +335,8 @@ bool NodeArg(std::string_view text, uint64_t* id) {
   return true;
 }
 
-// Parses the amount or the option at `*at`, and advances `*at` past it. Returns false if it is invalid.
+// Parses the amount or the option at `*at`, and advances `*at` past it. Returns false if it is
+// invalid.
 bool ParseWord(Args args, const FaultKind& kind, size_t* at, server::FaultOrder* order) {
   const auto amount = [&](std::string_view text) {
     return !kind.unit.empty() && ParseInt64(text, &order->amount) && order->amount >= kind.min &&

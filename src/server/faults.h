@@ -1,5 +1,5 @@
-// Injects faults into this process for tests, on behalf of the FAULT commands. The object exists only if fault.enabled
-// is set at startup, and outlives everything that it disturbs.
+// Injects faults into this process for tests, on behalf of the FAULT commands. The object exists
+// only if fault.enabled is set at startup, and outlives everything that it disturbs.
 #pragma once
 
 #include <map>
@@ -32,7 +32,8 @@ std::optional<config::Conflict> FindConflict(const FaultOptions& options);
 
 struct FaultOrder {
   std::string kind;  // In lower case.
-  // The node ids at the ends of a link, or 0 for any. For a fault that concerns no link, Inject sets both to this node.
+  // The node ids at the ends of a link, or 0 for any. For a fault that concerns no link, Inject
+  // sets both to this node.
   uint64_t from = 0;
   uint64_t to = 0;
   double probability = 1.0;  // The chance that a link fault hits a message.
@@ -58,9 +59,9 @@ class Faults {
   // These two methods return the configured values for arguments that FAULT.INJECT omits.
   int64_t DefaultAmount(std::string_view kind) const;
   double DefaultProbability() const { return options_.probability_percent / 100.0; }
-  // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault needs the
-  // FaultInjectionFs, kBusy if too many are active, and kInvalidArgument for a link between other nodes.
-  // "pause" returns once the process runs again; "crash" never returns.
+  // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault
+  // needs the FaultInjectionFs, kBusy if too many are active, and kInvalidArgument for a link
+  // between other nodes. "pause" returns once the process runs again; "crash" never returns.
   Result<uint64_t> Inject(const FaultOrder& given);
   // Calls storage::FileFaults::Set for FAULT.DISK. Returns kUnavailable without a FaultInjectionFs.
   Status SetDisk(std::string_view fault, std::string_view value);
@@ -68,7 +69,8 @@ class Faults {
   std::vector<ActiveFault> List() const;
   // Ends one fault. Returns false if there is no such fault.
   bool Clear(uint64_t id);
-  // Ends all faults, including those of FAULT.DISK. Returns how many it has ended, not counting those of FAULT.DISK.
+  // Ends all faults, including those of FAULT.DISK. Returns how many it has ended, not counting
+  // those of FAULT.DISK.
   size_t ClearAll();
 
  private:

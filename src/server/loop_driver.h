@@ -14,7 +14,8 @@
 
 namespace kiwi::server {
 
-// Gives each net loop its state and timers, and executes queued tasks inline on it. The class is thread-safe.
+// Gives each net loop its state and timers, and executes queued tasks inline on it. The class is
+// thread-safe.
 class LoopDriver {
  public:
   // The collaborators must outlive every call.
@@ -45,8 +46,8 @@ class ApplyDispatcher {
   ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher, net::LoopPool* loops,
                   scheduler::PriorityChannel* channel);
 
-  // Queues an apply task. A net loop may run it if it is `fast` and inline execution is on. Otherwise
-  // only a worker may.
+  // Queues an apply task. A net loop may run it if it is `fast` and inline execution is on.
+  // Otherwise only a worker may.
   void Schedule(bool fast);
 
  private:

@@ -35,9 +35,10 @@
 #include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
-// Configures jemalloc. A background thread returns free pages to the system after a second, so that the process does
-// not keep the memory that a checkpoint needed briefly. All threads share one arena, because they take turns as the
-// applier, and one arena cannot reuse the free memory of another.
+// Configures jemalloc. A background thread returns free pages to the system after a second, so that
+// the process does not keep the memory that a checkpoint needed briefly. All threads share one
+// arena, because they take turns as the applier, and one arena cannot reuse the free memory of
+// another.
 extern "C" {
 extern const char* malloc_conf;
 const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
@@ -53,8 +54,9 @@ int Fail(const Status& status) {
   return 1;
 }
 
-// Exits the process if the shutdown takes too long, for example because of an endless command or a hung disk. That is
-// safe, because acknowledged writes are in the log. Construct it before the objects whose destructors may hang.
+// Exits the process if the shutdown takes too long, for example because of an endless command or a
+// hung disk. That is safe, because acknowledged writes are in the log. Construct it before the
+// objects whose destructors may hang.
 class ExitDeadline {
  public:
   void Begin(int64_t ms) {
@@ -63,7 +65,8 @@ class ExitDeadline {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
   }
-  // Makes a forced exit return 0. Call it once the Raft log is closed cleanly: the rest only frees memory.
+  // Makes a forced exit return 0. Call it once the Raft log is closed cleanly: the rest only frees
+  // memory.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
@@ -79,17 +82,18 @@ class ExitDeadline {
   ServiceThread thread_;  // Comes last, because it uses exit_code_.
 };
 
-// Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed standard
-// error would write its log into whatever file was opened first.
+// Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed
+// standard error would write its log into whatever file was opened first.
 void OpenStandardDescriptors() {
   int fd = 0;
   while (fd >= 0 && fd <= STDERR_FILENO) fd = open("/dev/null", O_RDWR);
   if (fd >= 0) close(fd);
 }
 
-// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed certificates. SIGHUP,
-// and SIGUSR1 from another process, do not stop the server: closed terminals and log rotation send them. These signals
-// are only logged, and writing that line creates the new log file after a rotation.
+// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed
+// certificates. SIGHUP, and SIGUSR1 from another process, do not stop the server: closed terminals
+// and log rotation send them. These signals are only logged, and writing that line creates the new
+// log file after a rotation.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -104,7 +108,8 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   }
 }
 
-// Reads the configuration as a restart would. Fails if that start would fail, or would not find this run's data.
+// Reads the configuration as a restart would. Fails if that start would fail, or would not find
+// this run's data.
 Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
                                             const config::Config& running,
                                             const raft::Membership& remembered) {
@@ -163,7 +168,8 @@ Status MaybeRestore(const config::CommandLine& line, const ServerOptions& option
                             options.peers.sets_users ? &options.users : nullptr, clock);
 }
 
-// Replaces the process by a new run of this program, which inherits the blocked signals. Returns only on failure.
+// Replaces the process by a new run of this program, which inherits the blocked signals. Returns
+// only on failure.
 int Restart(std::vector<std::string> args) {
   std::vector<char*> argv;
   argv.reserve(args.size() + 1);
@@ -207,8 +213,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
   if (const Status s = lua::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
-  // Give the metrics endpoint its own TLS setup while the data load. The server's setup checks the certificates against
-  // the node's host name, which is known only afterwards.
+  // Give the metrics endpoint its own TLS setup while the data load. The server's setup checks the
+  // certificates against the node's host name, which is known only afterwards.
   const ServerOptions without_cluster;
   if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
     if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);

@@ -59,7 +59,8 @@ std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
   if (is_set("tls-client-cert-file") && !is_set("tls-client-key-file")) {
     return missing("tls-client-key-file", "tls-client-cert-file");
   }
-  // These options turn TLS on. The flag is true if the option makes Kiwi verify peers' certificates.
+  // These options turn TLS on. The flag is true if the option makes Kiwi verify peers'
+  // certificates.
   const std::pair<std::string_view, bool> uses[] = {
       {"tls-port", is_set("tls-auth-clients")},
       {"network.sentinel-tls-port", is_set("tls-auth-clients")},
@@ -142,7 +143,8 @@ Status CheckMaxClients(const Config& config, const Components& parts) {
               std::to_string(fit)};
 }
 
-// Moves the client ports. A cluster member cannot change its announced ports, because peers redirect clients there.
+// Moves the client ports. A cluster member cannot change its announced ports, because peers
+// redirect clients there.
 Status ChangePorts(const Config& config, Components* parts) {
   const PortNumbers ports = PortsOf(config);
   const membership::ClientAddress now =
@@ -166,7 +168,8 @@ Status ChangePorts(const Config& config, Components* parts) {
   return {};
 }
 
-// Registers the handlers for option changes that can fail. Each runs only if CONFIG SET names one of its options.
+// Registers the handlers for option changes that can fail. Each runs only if CONFIG SET names one
+// of its options.
 void BindListeners(Config* config, Components* parts) {
   config->OnChange({"maxclients"}, [parts](const Config& c) { return CheckMaxClients(c, *parts); });
   // Register the TLS options before the ports, because a new TLS port needs its certificates first.

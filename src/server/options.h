@@ -1,5 +1,5 @@
-// Connects the configuration with the features: lists their options, builds what a server needs at its start, and
-// passes on the changes of CONFIG SET.
+// Connects the configuration with the features: lists their options, builds what a server needs at
+// its start, and passes on the changes of CONFIG SET.
 #pragma once
 
 #include <cstdint>
@@ -60,25 +60,28 @@ std::optional<config::Conflict> FindFeatureConflict(std::span<const config::Valu
 
 // Builds the options that follow from the configured values alone, without reading any file.
 ServerOptions MakeServerOptions(const config::Config& config);
-// Adds the node's id, its peers and, if raft.port is set, `cluster` to `options`. Returns kConfig if the data directory
-// belongs to another node.
+// Adds the node's id, its peers and, if raft.port is set, `cluster` to `options`. Returns kConfig
+// if the data directory belongs to another node.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
-// Calls MakeServerOptions and SetUpCluster, and checks the configured users, hosts, commands and files. Writes no file.
+// Calls MakeServerOptions and SetUpCluster, and checks the configured users, hosts, commands and
+// files. Writes no file.
 Result<ServerOptions> CheckedServerOptions(const config::Config& config);
 
 // Returns kConfig if this user may not write the data or the log files. Writes nothing.
 Status CheckWriteAccess(const config::Config& config);
 // Creates the data folders. Returns kConfig if one is not writable.
 Status CheckFolders(const config::Config& config);
-// Loads the master keys for encryption at rest into `options`. Returns kConfig if their file or command fails.
+// Loads the master keys for encryption at rest into `options`. Returns kConfig if their file or
+// command fails.
 Status LoadKeys(const config::Config& config, ServerOptions* options);
 // Calls membership::KeepHostName, unless raft.announce-host is set.
 void KeepHostName(const raft::Membership& stored, ServerOptions* options);
-// Loads the certificates into `options.tls`, if any option needs them. Returns kConfig for an unusable file.
+// Loads the certificates into `options.tls`, if any option needs them. Returns kConfig for an
+// unusable file.
 Status ConfigureTls(const config::Config& config, const ServerOptions& options);
 
-// Applies the mutable options to the server, now and after each CONFIG SET. Call it before the server starts. The
-// server must stay alive for as long as CONFIG SET can run.
+// Applies the mutable options to the server, now and after each CONFIG SET. Call it before the
+// server starts. The server must stay alive for as long as CONFIG SET can run.
 void BindSettings(config::Config* config, Server* server);
 
 }  // namespace kiwi::server

@@ -203,11 +203,12 @@ scheduler::Observation PoolAutoscaler::Observe() {
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
-  // With inline execution, count only the tasks that need a worker, because the net loops run the others.
+  // With inline execution, count only the tasks that need a worker, because the net loops run the
+  // others.
   o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
                                                              : sources_.channel->total_depth();
-  // No task finishes while the disk stalls or all workers run long commands. The duration of that stall
-  // then counts as the response time.
+  // No task finishes while the disk stalls or all workers run long commands. The duration of that
+  // stall then counts as the response time.
   const uint64_t tasks_run = sources_.workers->tasks_run();
   if (o.storage_queued == 0 || tasks_run != tasks_run_) stuck_since_ms_ = o.now_ms;
   tasks_run_ = tasks_run;

@@ -1,5 +1,6 @@
-// Resizes the pools of net loops and workers. Every few milliseconds it samples queues and delays, and asks the scaler
-// (base/scheduler/scaler.h). It has its own thread, because resizing may wait for other threads.
+// Resizes the pools of net loops and workers. Every few milliseconds it samples queues and delays,
+// and asks the scaler (base/scheduler/scaler.h). It has its own thread, because resizing may wait
+// for other threads.
 #pragma once
 
 #include <array>
@@ -26,7 +27,8 @@ struct AutoscalerOptions {
 };
 
 config::Rows AutoscalerRows(AutoscalerOptions& o);
-// Caps the event loops at the number of cores. Copies the timing options from the network pool to the storage pool.
+// Caps the event loops at the number of cores. Copies the timing options from the network pool to
+// the storage pool.
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 
 // Thread-safe.

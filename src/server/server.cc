@@ -21,8 +21,9 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
-// Returns false while clients should wait in the listen backlog instead of getting errors: just before a restart, and
-// for the first seconds while the shard is still being confirmed as up to date.
+// Returns false while clients should wait in the listen backlog instead of getting errors: just
+// before a restart, and for the first seconds while the shard is still being confirmed as up to
+// date.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
@@ -30,8 +31,9 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
   return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
 }
 
-// Keeps redirecting clients after stepping down, until they send nothing more (at most 1 s). Cluster clients learn
-// of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
+// Keeps redirecting clients after stepping down, until they send nothing more (at most 1 s).
+// Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection
+// leaves unanswered.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
@@ -67,8 +69,8 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // Close the changed user's connections whose login was not yet checked against current users. A subscriber sends no
-    // further command that would trigger the check.
+    // Close the changed user's connections whose login was not yet checked against current users. A
+    // subscriber sends no further command that would trigger the check.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);
@@ -76,7 +78,8 @@ void Server::FollowUsers() {
       parts_.registry.CloseUser(user.name, confirmed, now_ms);
     }
     if (now != nullptr && now->permissions.unrestricted()) return;
-    // Close all connections of a deleted user. For a changed user, close those with a forbidden subscription.
+    // Close all connections of a deleted user. For a changed user, close those with a forbidden
+    // subscription.
     pubsub::Channels::Queues forbidden;
     if (now != nullptr) {
       forbidden =
@@ -109,7 +112,8 @@ Status Server::StartComponents() {
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
-  // Bind the ports first, so that a port in use fails before the log is replayed. Accepting starts with the loops.
+  // Bind the ports first, so that a port in use fails before the log is replayed. Accepting starts
+  // with the loops.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
       &first, parts_.options.acceptor.listener, parts_.options.ports,
       [this, since_ns = int64_t{0}]() mutable {
@@ -123,7 +127,8 @@ Status Server::StartComponents() {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
   KIWI_RETURN_IF_ERROR(parts_.cluster_config.Prepare());
-  // Start the span exporter before the log is replayed, or the replay would write log lines for each sampled request.
+  // Start the span exporter before the log is replayed, or the replay would write log lines for
+  // each sampled request.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
   if (parts_.path.admission.lacks_shard_options()) {

@@ -30,8 +30,8 @@ class Server {
   // Binds the ports, starts the Raft node, and then accepts clients. After an error the server is
   // stopped.
   Status Start();
-  // Refuses new requests, lets running ones finish until kClosingMs before the shutdown timeout, and
-  // joins all threads. Further calls do nothing.
+  // Refuses new requests, lets running ones finish until kClosingMs before the shutdown timeout,
+  // and joins all threads. Further calls do nothing.
   void Stop();
 
   void SetShutdownTimeout(int64_t ms) { shutdown_timeout_ms_ = ms; }

@@ -117,7 +117,8 @@ void Service::WritePidFile() {
   }
 }
 
-// Detaches from the terminal, and lets the parent exit. Until now the terminal has shown the errors of the start.
+// Detaches from the terminal, and lets the parent exit. Until now the terminal has shown the errors
+// of the start.
 void Service::ReleaseParent() {
   if (const int null = open("/dev/null", O_WRONLY | O_CLOEXEC); null >= 0) {
     dup2(null, STDOUT_FILENO);

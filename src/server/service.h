@@ -1,4 +1,5 @@
-// Runs the process as a service: forks into the background, notifies systemd, writes the pid file and sets up the log.
+// Runs the process as a service: forks into the background, notifies systemd, writes the pid file
+// and sets up the log.
 #pragma once
 
 #include <optional>
@@ -40,8 +41,8 @@ class Service {
   // Returns kConfig if unixsocketgroup names no group.
   static Status Check(const config::Config& config);
 
-  // Forks if the server is to run in the background. Only the child returns; the parent exits with 0
-  // once the child is ready, or with 1 if it fails. Call it before any thread starts.
+  // Forks if the server is to run in the background. Only the child returns; the parent exits with
+  // 0 once the child is ready, or with 1 if it fails. Call it before any thread starts.
   Status Detach();
   // Returns true if the server reports its state to systemd.
   static bool IsSupervised(const config::Config& config);
@@ -61,7 +62,8 @@ class Service {
   int parent_pipe_ = -1;
 };
 
-// Returns the text of the standard input, and makes it readable again for a server that restarts itself.
+// Returns the text of the standard input, and makes it readable again for a server that restarts
+// itself.
 Result<std::string> ReadStandardInput();
 
 }  // namespace kiwi::server

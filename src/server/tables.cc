@@ -8,8 +8,8 @@
 
 namespace kiwi::commands {
 
-// ROW(Name) stands for the function NameCommands(), which the family's file defines. COMMAND LIST replies in this
-// order.
+// ROW(Name) stands for the function NameCommands(), which the family's file defines. COMMAND LIST
+// replies in this order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \
   ROW(Hash)                \

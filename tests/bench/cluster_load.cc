@@ -4,8 +4,9 @@
 //   cluster_load resp|resp-wait|etcd PORT CONNECTIONS DEPTH SECONDS
 //
 // resp       DEPTH SETs in one pipeline, the next when all are answered
-// resp-wait  the same with WAIT 1 behind them; an operation has ended when WAIT says that a replica has it
-// etcd       gRPC (HTTP/2): DEPTH puts under way a connection, a new one as soon as one has ended
+// resp-wait  the same with WAIT 1 behind them; an operation has ended when WAIT says that a replica
+// has it etcd       gRPC (HTTP/2): DEPTH puts under way a connection, a new one as soon as one has
+// ended
 //
 // Keys are drawn from a million, values have 64 bytes. One thread, epoll.
 #include <sys/epoll.h>

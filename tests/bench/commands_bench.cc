@@ -1,5 +1,5 @@
-// What a command costs before and in its handler: the lookup by name, the stripes of its keys, and the
-// whole of a GET and a SET against the keyspace, without server and network.
+// What a command costs before and in its handler: the lookup by name, the stripes of its keys, and
+// the whole of a GET and a SET against the keyspace, without server and network.
 #include <benchmark/benchmark.h>
 
 #include <string>

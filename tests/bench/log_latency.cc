@@ -1,5 +1,5 @@
-// Latency of an append with sync, for each engine of the Raft log. The engines take turns, so that a
-// disk whose speed changes is as fair to each as it can be. Prints a Markdown table.
+// Latency of an append with sync, for each engine of the Raft log. The engines take turns, so that
+// a disk whose speed changes is as fair to each as it can be. Prints a Markdown table.
 //
 //   log_latency [folder] [rounds] [payload bytes]
 #include <algorithm>

@@ -1,6 +1,6 @@
-// What recording costs: one counter, one duration, one command, and the stages of a sampled batch; by
-// one thread and by two, beside a counter that threads share. What a command pays for the stages is a
-// sixteenth of "SampledBatch", divided by the commands of a batch.
+// What recording costs: one counter, one duration, one command, and the stages of a sampled batch;
+// by one thread and by two, beside a counter that threads share. What a command pays for the stages
+// is a sixteenth of "SampledBatch", divided by the commands of a batch.
 #include <benchmark/benchmark.h>
 
 #include <array>

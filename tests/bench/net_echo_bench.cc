@@ -117,8 +117,8 @@ double CpuNs(clockid_t clock) {
   return static_cast<double>(t.tv_sec) * 1e9 + static_cast<double>(t.tv_nsec);
 }
 
-// Besides messages a second: the processor time that one round trip of a pipeline costs the server's
-// thread, which a busy machine disturbs less.
+// Besides messages a second: the processor time that one round trip of a pipeline costs the
+// server's thread, which a busy machine disturbs less.
 void Drive(benchmark::State& state, const Pairs& pairs, pthread_t server) {
   constexpr int64_t kBatch = 1000;
   clockid_t clock;

@@ -1,7 +1,8 @@
 // The channel as it would be without priorities: one plain queue for each affinity, with the same
-// bound, the same wake-ups and the same promises, but no levels. Linked into kiwi-server-plain-queue
-// instead of src/base/scheduler/priority_channel.cc, so that what is measured is the server as it is, and the
-// server has no switch for it. A level's depth is everybody's.
+// bound, the same wake-ups and the same promises, but no levels. Linked into
+// kiwi-server-plain-queue instead of src/base/scheduler/priority_channel.cc, so that what is
+// measured is the server as it is, and the server has no switch for it. A level's depth is
+// everybody's.
 #include <utility>
 
 #include "base/scheduler/channel_impl.h"

@@ -1,5 +1,6 @@
 // What priorities cost: a push and a pop through the priority channel, against one plain queue of
-// the same kind; by one thread (inline execution on a net loop), and handed from one thread to another.
+// the same kind; by one thread (inline execution on a net loop), and handed from one thread to
+// another.
 #include <benchmark/benchmark.h>
 #include <concurrentqueue.h>
 

@@ -1,6 +1,6 @@
 // Load with priorities: classes of connections, each with its own priority, commands and pace.
-// Prints one line of JSON: by class, and for all together, the rate and percentiles of the latency; by
-// class a series over time.
+// Prints one line of JSON: by class, and for all together, the rate and percentiles of the latency;
+// by class a series over time.
 //
 //   runtime_load PORT SECONDS [--warm-up S] [--series MS] [--hold] CLASS...
 //   --hold: when all are connected, says so and waits for a line on its standard input.
@@ -11,9 +11,10 @@
 //     mix=get                   words joined by +, taken by turns; word*3 is three turns:
 //                               get set incr        one of a million keys (keys=N: of N)
 //                               keys                KEYS with a pattern that matches nothing
-//                               hget hmid hgetall   HGETALL of one of hash:0 to hash:999, of hash:mid, hash:big
-//                               scan                1000 keys from a random cursor on
-//                               check               SET, GET, INCR of the connection's own keys:
+//                               hget hmid hgetall   HGETALL of one of hash:0 to hash:999, of
+//                               hash:mid, hash:big scan                1000 keys from a random
+//                               cursor on check               SET, GET, INCR of the connection's
+//                               own keys:
 //                                                   each reply is compared byte by byte
 //     rate=0                    0: closed loop, a connection sends when all it asked is answered.
 //                               Else pipelines a second of the whole class, whatever is answered;
@@ -180,7 +181,8 @@ class LoadClass {
     for (Connection& c : connections_) SendPipeline(&c, start);
   }
 
-  // When the next pipeline is to be sent: in the past while all connections have too much under way.
+  // When the next pipeline is to be sent: in the past while all connections have too much under
+  // way.
   Clock::time_point due() const { return spec_.open_loop() ? due_ : Clock::time_point::max(); }
 
   // Open loop: sends all that is due.

@@ -1,5 +1,5 @@
-// What a call of a script costs without its commands: the interpreter's memory is put back, the script runs,
-// and its reply is written.
+// What a call of a script costs without its commands: the interpreter's memory is put back, the
+// script runs, and its reply is written.
 #include <benchmark/benchmark.h>
 
 #include <string>

@@ -5,7 +5,8 @@
 //   port, connections, pipeline
 //   tls_ca, tls_cert, tls_key  With these files, the connections use TLS.
 //   seconds, requests  The run ends at the first of these limits. 0 means no limit.
-//   rate               Start so many pipelines a second, each on an idle connection. 0 means that each connection
+//   rate               Start so many pipelines a second, each on an idle connection. 0 means that
+//   each connection
 //                      starts its next pipeline at once.
 //   keys               The number of keys. A small number makes a hot set.
 //   distribution       sequential, uniform or zipf.
@@ -17,8 +18,8 @@
 //   wait_replicas      If this is not 0, each pipeline ends with WAIT for so many replicas.
 //
 // The client prints one JSON object for each second, and a last one for the whole run. A wait lasts
-// from sending a pipeline to its last reply. With a rate, it begins when the pipeline was due, even if
-// no connection was idle. An error reply ends the client with exit code 1.
+// from sending a pipeline to its last reply. With a rate, it begins when the pipeline was due, even
+// if no connection was idle. An error reply ends the client with exit code 1.
 #include <sys/epoll.h>
 
 #include <cerrno>

@@ -1,10 +1,11 @@
 // Judges a history: is each key's part linearizable? (Linearizability is local: a history is
-// linearizable if and only if that of each object is. A bank is one object, a transfer one operation.)
+// linearizable if and only if that of each object is. A bank is one object, a transfer one
+// operation.)
 //
 // A value with an expiry may be written only once.
 //
-// A key with an expiry is a register that something sets to absent, once, between the bounds that the
-// history gives: so it goes not early, not late, and does not come back.
+// A key with an expiry is a register that something sets to absent, once, between the bounds that
+// the history gives: so it goes not early, not late, and does not come back.
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,5 @@
-// The judge must be judged first: histories that are known to be bad must be found bad, and what only
-// looks odd (answers lost, outcomes unknown) must not.
+// The judge must be judged first: histories that are known to be bad must be found bad, and what
+// only looks odd (answers lost, outcomes unknown) must not.
 #include "chaos/checker.h"
 
 #include <gmock/gmock.h>

@@ -3,15 +3,17 @@
 //   <client> <start> <end> <key> <operation> [argument …] -> <result>
 //
 // Times are microseconds of one monotonic clock; the end of an operation without an answer is "-",
-// and its result "?". A value is "=" and its bytes (what is not printable, and %, as %XX); an absent
-// one is "nil", a number ":n". "!…" is an error that says that nothing was done. "# …" is a comment.
+// and its result "?". A value is "=" and its bytes (what is not printable, and %, as %XX); an
+// absent one is "nil", a number ":n". "!…" is an error that says that nothing was done. "# …" is a
+// comment.
 //
 //   3 1000 1450 r:12 SET =v17 -> OK          4 1100 - c:1 INCR -> ?
 //   3 2000 2100 r:12 GET -> =v17             4 1100 1200 r:12 SETNX =v18 -> nil
 //   3 2200 2300 r:12 CAS =v17 =v19 -> OK     (WATCH … EXEC; FAIL when EXEC answered nil)
 //   3 2400 2500 r:12 DEL -> :1               4 1300 1400 l:5 APPEND =x -> :1
 //   3 2600 2700 t:1 SETPX =v20 400000 600000 -> OK
-//     gone not before 400 ms after its start, and at the latest 600 ms after its end (0: no such bound)
+//     gone not before 400 ms after its start, and at the latest 600 ms after its end (0: no such
+//     bound)
 //   3 2800 2900 b:0 GET -> =40,60            a bank: its accounts as one value, of one sum always
 #pragma once
 

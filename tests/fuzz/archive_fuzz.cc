@@ -1,4 +1,5 @@
-// Any bytes are a frame or a manifest of an archive, or are refused. What was read is written and read back the same.
+// Any bytes are a frame or a manifest of an archive, or are refused. What was read is written and
+// read back the same.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

@@ -1,4 +1,5 @@
-// The contents of any block of a checkpoint load or are refused; each value that is taken can be used.
+// The contents of any block of a checkpoint load or are refused; each value that is taken can be
+// used.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

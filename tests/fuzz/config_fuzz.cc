@@ -1,4 +1,5 @@
-// Checks that any text loads or gets an error message, and that a rewritten file loads with the wanted values.
+// Checks that any text loads or gets an error message, and that a rewritten file loads with the
+// wanted values.
 #include <cstdint>
 #include <cstdlib>
 #include <span>

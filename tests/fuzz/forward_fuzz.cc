@@ -1,5 +1,5 @@
-// Fuzzes forwarded writes and their answers. A message is accepted or refused as a whole, accepted records can be
-// read in the log, and no answer refuses a write as unknown.
+// Fuzzes forwarded writes and their answers. A message is accepted or refused as a whole, accepted
+// records can be read in the log, and no answer refuses a write as unknown.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

@@ -1,5 +1,6 @@
-// Any bytes are refused, or are a request about identity, a node's view, a join token or the body of a small file.
-// Values that decode survive a round trip, and the rules of src/raft/identity accept them without a crash.
+// Any bytes are refused, or are a request about identity, a node's view, a join token or the body
+// of a small file. Values that decode survive a round trip, and the rules of src/raft/identity
+// accept them without a crash.
 #include <cstdint>
 #include <cstdlib>
 #include <optional>

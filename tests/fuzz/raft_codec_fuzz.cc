@@ -1,5 +1,5 @@
-// Any bytes between nodes are a message (a membership, a change of one) or are refused, with the checksum
-// right as well as wrong; and what was read is written and read back the same.
+// Any bytes between nodes are a message (a membership, a change of one) or are refused, with the
+// checksum right as well as wrong; and what was read is written and read back the same.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

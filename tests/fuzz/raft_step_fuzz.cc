@@ -1,6 +1,6 @@
-// Messages that no honest peer sends, one after the other, from members that passed the handshake: a node
-// ignores them or does what Raft says, and keeps its invariants. (It need not keep its data: Raft is not
-// about peers that lie, only about those that fail.)
+// Messages that no honest peer sends, one after the other, from members that passed the handshake:
+// a node ignores them or does what Raft says, and keeps its invariants. (It need not keep its data:
+// Raft is not about peers that lie, only about those that fail.)
 #include <cstdint>
 #include <string_view>
 #include <utility>

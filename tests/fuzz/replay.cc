@@ -1,6 +1,7 @@
 // main() for a fuzz target without libFuzzer: replays the corpus folder given, then a bounded
 // number of mutations of it from a fixed seed, so that each run of the tests is the same.
-// With the further arguments SEED and COUNT, it prints so many mutations instead, each followed by a NUL.
+// With the further arguments SEED and COUNT, it prints so many mutations instead, each followed by
+// a NUL.
 #include <cstddef>
 #include <cstdint>
 #include <cstdio>

@@ -1,8 +1,10 @@
-// Runs Lua programs. A program must give the same reply and do the same work in a new interpreter as
-// in one that has run all earlier inputs, and its processor time must follow the work that it is charged.
+// Runs Lua programs. A program must give the same reply and do the same work in a new interpreter
+// as in one that has run all earlier inputs, and its processor time must follow the work that it is
+// charged.
 //
-// An input is Lua text with one statement on each line. A grammar adds and replaces lines. It takes the
-// names of all globals and library members from the interpreter. lua_test.py compares its programs with Valkey.
+// An input is Lua text with one statement on each line. A grammar adds and replaces lines. It takes
+// the names of all globals and library members from the interpreter. lua_test.py compares its
+// programs with Valkey.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -30,7 +32,8 @@ constexpr int64_t kSlowdownMax = 300;
 
 class FuzzHost final : public Host {
  public:
-  // "abandon" ends the script, as its first write does in a server. Other commands return their arguments.
+  // "abandon" ends the script, as its first write does in a server. Other commands return their
+  // arguments.
   bool Call(Args args, int resp_version, std::string* bytes, int64_t*) noexcept override {
     resp::ReplyWriter reply(bytes, resp_version);
     if (args.size() == 1) {
@@ -142,8 +145,8 @@ const std::vector<std::string>& Metamethods() {
   return names;
 }
 
-// Each rule lists its alternatives between bars. @ and a letter stand for a rule, @N for one of Names(), @P for its
-// library, and @M for a metamethod.
+// Each rule lists its alternatives between bars. @ and a letter stand for a rule, @N for one of
+// Names(), @P for its library, and @M for a metamethod.
 struct Rule {
   char letter;
   std::string_view alternatives;
@@ -157,7 +160,8 @@ constexpr Rule kRules[] = {
      "do local f, x, y, z = @N, @B, @B, @B for i = 1, 1e9 do pcall(f, x, y, z) end end"},
     {'G', "_G|_G|@P"},
     {'B', "@V|@V|@I|@D|@X|(@X):rep(@I)|(@X):rep(1e5)"},
-    // An imitation of one of the interpreter's own objects, with one field of its metatable replaced.
+    // An imitation of one of the interpreter's own objects, with one field of its metatable
+    // replaced.
     {'U',
      "(function() local m, n = {}, @R for k, v in pairs(getmetatable(@G)) do "
      "n = n - 1 m[k] = n == 0 and @E or v end return setmetatable({}, m) end)()"},

@@ -1,5 +1,6 @@
 // Any bytes in a segment of the Raft log are read or refused with a reason, be they raw, or frames
-// with right checksums whose items are anything; and what was read is written and read back the same.
+// with right checksums whose items are anything; and what was read is written and read back the
+// same.
 #include <algorithm>
 #include <cstdint>
 #include <cstdlib>

@@ -1,5 +1,5 @@
-// Any bytes as blocks of a checkpoint that comes from elsewhere, and as the contents of blocks that pass
-// their checks, are taken or refused; what was taken whole loads or is refused.
+// Any bytes as blocks of a checkpoint that comes from elsewhere, and as the contents of blocks that
+// pass their checks, are taken or refused; what was taken whole loads or is refused.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

@@ -1,5 +1,5 @@
-// What is said about a snapshot between nodes: any bytes decode or are refused; what was read is written
-// and read back the same.
+// What is said about a snapshot between nodes: any bytes decode or are refused; what was read is
+// written and read back the same.
 #include <cstdint>
 #include <cstdlib>
 #include <string>

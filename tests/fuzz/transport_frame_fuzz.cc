@@ -78,8 +78,8 @@ void FuzzFrames(std::string_view in) {
   }
 }
 
-// Frames in any order and of any content: none proves that its sender knows the secret. Who does know
-// it may say of itself what he likes.
+// Frames in any order and of any content: none proves that its sender knows the secret. Who does
+// know it may say of itself what he likes.
 void FuzzHandshake(const uint8_t* data, size_t size) {
   using kiwi::raft::FrameType;
   using kiwi::raft::Handshake;

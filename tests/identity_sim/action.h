@@ -11,8 +11,8 @@
 
 namespace kiwi::identity::sim {
 
-// A value of the machine `a`: all machines for a fault, the layout's initial members for create, and any
-// machine with a leader for other commands.
+// A value of the machine `a`: all machines for a fault, the layout's initial members for create,
+// and any machine with a leader for other commands.
 inline constexpr int kAll = -1;
 // A value of the machine `a` in a fault: all machines of a shard.
 constexpr int AllOf(int shard) { return kAll - shard; }

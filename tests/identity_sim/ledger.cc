@@ -29,8 +29,8 @@ bool Names(const raft::Membership& group, int machine) {
   return FindMember(group, AddressOfMachine(machine)) != nullptr;
 }
 
-// Returns the writes that a plan from the survivors must keep: those stored by an initial member that it
-// does not list as lost, and those that a better donor would keep.
+// Returns the writes that a plan from the survivors must keep: those stored by an initial member
+// that it does not list as lost, and those that a better donor would keep.
 Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan& plan,
                 const raft::Membership& ended) {
   Writes promised;

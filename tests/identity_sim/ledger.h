@@ -12,8 +12,8 @@ bool IsSuperseded(const State& state, const raft::Membership& group);
 void NoteBootstrap(State& state, const JoinToken& record);
 // Notes what a confirmed plan promises, and checks that it is true to the nodes.
 void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan);
-// Call when a disk takes a join token, with the log that it begins with. The first one of a generation must keep the
-// promises of the plan. All other losses are then forgiven.
+// Call when a disk takes a join token, with the log that it begins with. The first one of a
+// generation must keep the promises of the plan. All other losses are then forgiven.
 void NoteToken(State& state, int machine, const JoinToken& token, const Log& log);
 // Notes that a copy of a disk has decided something in its generation.
 void NoteCopy(State& state, const Drive& copy);

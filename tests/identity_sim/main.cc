@@ -35,7 +35,8 @@ bool Report(const Finding& finding) {
   return finding.violation.empty();
 }
 
-// Prints the action, and for each machine: state, generation, id, and the number of writes that it has.
+// Prints the action, and for each machine: state, generation, id, and the number of writes that it
+// has.
 void Print(State& state, const Action& action) {
   constexpr std::array<std::string_view, 4> kDisks = {"", "/empty", "", "/damaged"};
   fmt::print("{:24}", action.ToString());

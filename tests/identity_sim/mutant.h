@@ -1,5 +1,6 @@
-// Planted bugs, at least one for each rule. The simulator must find each. They distort what the real rules are told, or
-// how their decisions are carried out, so src/raft/identity has no code for them.
+// Planted bugs, at least one for each rule. The simulator must find each. They distort what the
+// real rules are told, or how their decisions are carried out, so src/raft/identity has no code for
+// them.
 #pragma once
 
 #include <cstdint>

@@ -397,7 +397,8 @@ void Operator::Act() {
     servers_.CommitRemoval(leader, id);
 }
 
-// Returns a machine that should serve and does not, or kNobody. It prefers one with advice, from `first` on.
+// Returns a machine that should serve and does not, or kNobody. It prefers one with advice, from
+// `first` on.
 int FindUnserved(State& state, int first) {
   Servers servers(state);
   // Only an operator can tell to which of two clusters a node belongs that does not know it itself.

@@ -10,7 +10,8 @@ namespace kiwi::identity::sim {
 State Begin(const Layout& layout, uint64_t seed);
 // Plays the action, lets the servers work, and checks the invariants.
 void Play(State& state, const Action& action);
-// Heals the network, starts all machines, and follows their advice. All must serve after a few commands.
+// Heals the network, starts all machines, and follows their advice. All must serve after a few
+// commands.
 void Finish(State& state, FunctionRef<void(const Action&)> played);
 
 }  // namespace kiwi::identity::sim

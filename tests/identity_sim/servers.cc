@@ -129,7 +129,8 @@ bool Servers::Connects(int leader, int machine) const {
   const int home = MachineAt(AddressOf(*member));
   if (machine != leader && d.node == drive(leader).node) return false;
   if (home == machine) return true;
-  // A disk that has moved tells the others its new address, unless its twin is connected at the old one.
+  // A disk that has moved tells the others its new address, unless its twin is connected at the old
+  // one.
   return (machine == leader || Lists(d.group(), leader)) &&
          (group.members.size() == 1 || drive(home).id != d.id || !Runs(home) ||
           drive(home).maybe_short || !Reaches(leader, home));

@@ -58,7 +58,8 @@ class Servers {
   bool Greet(int from, int to);
   bool Hear(int machine, const NodeView& self, const NodeView& other);
   std::vector<Surveyed> SurveyFrom(int machine, std::span<const Address> addresses) const;
-  // Takes one step of a node that is no member, unless `act` is false. Returns its condition afterwards.
+  // Takes one step of a node that is no member, unless `act` is false. Returns its condition
+  // afterwards.
   Condition Enter(int machine, bool act);
   Status Ask(int machine, const NodeView& self, int leader, bool act);
   Status Bootstrap(int machine, const NodeView& self);

@@ -152,7 +152,8 @@ shards::Standing Shards::Present(int leader) const {
   return standing;
 }
 
-// A node that serves does not go back to waiting, and only a restart or its leader ends a worse state.
+// A node that serves does not go back to waiting, and only a restart or its leader ends a worse
+// state.
 void Shards::Settle(int machine, const Condition& verdict) {
   Condition& checked = state_.machines[machine].checked;
   if (checked.state == Verdict::kWaiting ||

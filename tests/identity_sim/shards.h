@@ -1,5 +1,5 @@
-// The automatic behaviour of shards' leaders: they carry out the rules of src/cluster/shards/core. They
-// check in, act as witnesses, exchange directories and users, and migrate slots.
+// The automatic behaviour of shards' leaders: they carry out the rules of src/cluster/shards/core.
+// They check in, act as witnesses, exchange directories and users, and migrate slots.
 #pragma once
 
 #include "cluster/shards/core/check_in.h"

@@ -1,4 +1,5 @@
-// Everything that the simulator knows at one moment. It is a value, so a search copies it to branch.
+// Everything that the simulator knows at one moment. It is a value, so a search copies it to
+// branch.
 #pragma once
 
 #include <array>

@@ -1,5 +1,5 @@
-// What makes kiwi-server-next a build one feature level ahead of kiwi-server: the level, and a command
-// that the other does not know. See upgrade_test.py.
+// What makes kiwi-server-next a build one feature level ahead of kiwi-server: the level, and a
+// command that the other does not know. See upgrade_test.py.
 #include "commands/core/feature_level.h"
 #include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"

@@ -1,9 +1,10 @@
 // Runs the rules of cluster/shards/core/migration.h on three simulated shards, from a seed.
 //
-// A shard is one log, as Raft makes it look: entries apply in order, and a power cut loses those that are not synced.
-// Proposals are delayed or lost, messages also duplicated, and a deposed leader may go on for a while. After each
-// event, at most one shard may serve a slot, and it must have every acknowledged write. At the end, without faults,
-// each slot must be served, all migrations must have ended, and no shard may keep foreign keys.
+// A shard is one log, as Raft makes it look: entries apply in order, and a power cut loses those
+// that are not synced. Proposals are delayed or lost, messages also duplicated, and a deposed
+// leader may go on for a while. After each event, at most one shard may serve a slot, and it must
+// have every acknowledged write. At the end, without faults, each slot must be served, all
+// migrations must have ended, and no shard may keep foreign keys.
 #pragma once
 
 #include <array>

@@ -1,6 +1,6 @@
-// Disk damage: a member loses any suffix of its log, its term and vote, or everything with its checkpoint. The member
-// knows that it is damaged, and safety must hold however many are. At the end of a run, a follower's disk also goes
-// back in time without its knowledge.
+// Disk damage: a member loses any suffix of its log, its term and vote, or everything with its
+// checkpoint. The member knows that it is damaged, and safety must hold however many are. At the
+// end of a run, a follower's disk also goes back in time without its knowledge.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -79,7 +79,8 @@ void Simulation::DamageAtEnd() {
   RestartNow(node);
 }
 
-// Undetected damage is safe only while the leader stays, as it does in a healed cluster with a spare voter.
+// Undetected damage is safe only while the leader stays, as it does in a healed cluster with a
+// spare voter.
 void Simulation::CheckUnnoticedLoss(const std::set<NodeId>& core) {
   if (profile_.membership || core.size() < std::max<size_t>(3, nodes_.size())) return;
   Node& node = *nodes_[random_.Below(nodes_.size())];

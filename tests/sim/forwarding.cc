@@ -1,5 +1,6 @@
-// Simulates the connections on which followers forward writes and leaders refuse them. Unlike Raft's messages, the data
-// of one connection arrive in order, or the connection breaks and its dialer learns of that.
+// Simulates the connections on which followers forward writes and leaders refuse them. Unlike
+// Raft's messages, the data of one connection arrive in order, or the connection breaks and its
+// dialer learns of that.
 #include <algorithm>
 #include <utility>
 
@@ -47,7 +48,8 @@ bool Simulation::Forward(Node& node, NodeId leader, ForwardMessage message) {
   return true;
 }
 
-// A refusal takes the follower's present connection, which need not be the one that carried the write.
+// A refusal takes the follower's present connection, which need not be the one that carried the
+// write.
 void Simulation::Refuse(const Node& node, const Refusal& refusal) {
   const Node& follower = *Find(refusal.origin.node);
   const auto dialed = follower.dialed.find(node.id);
@@ -56,7 +58,8 @@ void Simulation::Refuse(const Node& node, const Refusal& refusal) {
   Schedule(DrawDelay(), EventKind::kRefused, dialed->second);
 }
 
-// Returns true if the receiver can take the connection's next message now. Otherwise the message waits or is lost.
+// Returns true if the receiver can take the connection's next message now. Otherwise the message
+// waits or is lost.
 bool Simulation::Arrives(const Event& event, NodeId from, Node& to) {
   const bool blocked = blocked_.contains({from, to.id});
   if (blocked && random_.OneIn(2)) {
@@ -96,7 +99,8 @@ void Simulation::OnRefused(const Event& event) {
   follower.proposer->OnRefusal(refusal);
 }
 
-// The last forwarded messages are lost. The others still arrive, perhaps after those of the next connection.
+// The last forwarded messages are lost. The others still arrive, perhaps after those of the next
+// connection.
 void Simulation::BreakForwarding(uint32_t slot) {
   Connection& connection = connections_[slot];
   if (std::exchange(connection.broken, true)) return;
@@ -124,7 +128,8 @@ void Simulation::StopProposer(Node& node) {
   node.dialed.clear();
 }
 
-// The leader hands over and soon leads again, while forwarded writes wait in its queue or on their way to it.
+// The leader hands over and soon leads again, while forwarded writes wait in its queue or on their
+// way to it.
 void Simulation::Reelect(Node& leader, NodeId interim) {
   const Time interval = 20000 + random_.Below(40000);
   const Time until = now_ + 2 * interval + random_.Below(150000);

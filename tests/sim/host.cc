@@ -29,8 +29,8 @@ Simulation::Node& Simulation::AddNode() {
   return node;
 }
 
-// The clock is exact, or as fast or as slow as the node's own options allow. Simulated time is compressed: a tick of
-// the default length takes Profile::tick_us.
+// The clock is exact, or as fast or as slow as the node's own options allow. Simulated time is
+// compressed: a tick of the default length takes Profile::tick_us.
 void Simulation::DrawTiming(Node& node, raft::CoreOptions* options) {
   if (profile_.mixed_timing) {
     options->tick_ms = 25 + static_cast<int64_t>(random_.Below(50));
@@ -50,8 +50,8 @@ void Simulation::DrawTiming(Node& node, raft::CoreOptions* options) {
   node.election_us = node.tick_us * options->election_ticks;
 }
 
-// A lease is wrong as soon as the others could elect a leader, even if they do not try. A node that is down cannot
-// vote, and neither can the new log of an emptied one.
+// A lease is wrong as soon as the others could elect a leader, even if they do not try. A node that
+// is down cannot vote, and neither can the new log of an emptied one.
 void Simulation::CheckLeaseIsPromised(const Node& leader) const {
   if (!leader.raw->LeaseReadAllowed()) return;
   const auto promised = [&](NodeId id) {
@@ -65,7 +65,8 @@ void Simulation::CheckLeaseIsPromised(const Node& leader) const {
     throw Violation("lease: that of node " + std::to_string(leader.id) + " outlasts the promises");
 }
 
-// No lease reaches into the term of another leader, whether or not a client happens to read at that moment.
+// No lease reaches into the term of another leader, whether or not a client happens to read at that
+// moment.
 void Simulation::CheckLeasesEnded(const Node& leader) const {
   for (const auto& node : nodes_) {
     if (node->up && node->missed_ticks == 0 && node->raw->term() < leader.raw->term() &&

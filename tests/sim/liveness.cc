@@ -135,8 +135,8 @@ bool Simulation::RunHealed(const std::set<NodeId>& core, FunctionRef<bool()> don
   return false;
 }
 
-// No deadline passes in a healed cluster, so the protocol itself must settle the open writes. Each member gets one
-// more write, and may lose its connection right after sending it.
+// No deadline passes in a healed cluster, so the protocol itself must settle the open writes. Each
+// member gets one more write, and may lose its connection right after sending it.
 void Simulation::CheckWritesSettle(const std::set<NodeId>& core) {
   std::vector<Node*> members;
   for (const NodeId id : core) {

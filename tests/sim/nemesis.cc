@@ -344,7 +344,8 @@ void Simulation::OnMachineCrash(Node& node, NodeId leader) {
   Schedule(300000 + random_.Below(700000), EventKind::kHeal);
 }
 
-// Returns true if the intact nodes, without `extra_loss`, can elect a leader in every configuration that a node knows.
+// Returns true if the intact nodes, without `extra_loss`, can elect a leader in every configuration
+// that a node knows.
 bool Simulation::CompleteLogQuorum(NodeId extra_loss) const {
   const auto intact = [&](NodeId id) {
     return id != extra_loss && id <= nodes_.size() && !nodes_[id - 1]->log_maybe_truncated;

@@ -298,7 +298,8 @@ class PoisonSimulation {
     Append(std::move(next));
   }
 
-  // Every voter has executed the skipped record. A restart heals one whose checkpoint is older than the record.
+  // Every voter has executed the skipped record. A restart heals one whose checkpoint is older than
+  // the record.
   void Salvage() {
     const auto poison_on_disk = [this](raft::NodeId id) {
       const State& state = nodes_[id - 1].checkpoint;

@@ -1,7 +1,8 @@
 // Drives a real ProposalTracker on a simulated node, as raft::Proposer does on a real one.
 //
-// The class also keeps its own record of each attempt. With that record it checks that the tracker settles an attempt
-// as soon as docs/decisions/044-invisible-failover.md demands, and gives up on it only for a cause that is named there.
+// The class also keeps its own record of each attempt. With that record it checks that the tracker
+// settles an attempt as soon as docs/decisions/044-invisible-failover.md demands, and gives up on
+// it only for a cause that is named there.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +36,8 @@ struct Refusal {
 
 enum class WriteResult : uint8_t { kAcknowledged, kFailed, kUnknown };
 
-// One object serves one run of a node's process. Its methods throw Violation. Times are simulated microseconds.
+// One object serves one run of a node's process. Its methods throw Violation. Times are simulated
+// microseconds.
 class SimProposer {
  public:
   // The pointers must outlive the proposer, and the functions must not call it.
@@ -78,7 +80,8 @@ class SimProposer {
   void Crash();
 
   bool idle() const { return open_.empty(); }
-  // Returns true if a write is open that a healthy cluster must settle without the help of a deadline.
+  // Returns true if a write is open that a healthy cluster must settle without the help of a
+  // deadline.
   bool AwaitsOutcome() const;
 
  private:
@@ -121,7 +124,8 @@ class SimProposer {
   void Forward();
   bool Send(std::span<const raft::SequencedProposal> proposals);
   void Acknowledge(SimProposal& proposal, raft::LogIndex index);
-  // Carries out the outcomes. Each unknown one must have a cause, for which `may_be_unknown` returns true.
+  // Carries out the outcomes. Each unknown one must have a cause, for which `may_be_unknown`
+  // returns true.
   void Settle(const Outcomes& outcomes, FunctionRef<bool(const Attempt&)> may_be_unknown);
   void Retry(const std::vector<raft::Proposal*>& lost);
   void Finish(SimProposal& proposal, WriteResult result, bool worth_retrying = true);

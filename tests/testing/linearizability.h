@@ -1,5 +1,5 @@
-// Is there one order of the operations that explains all results, in which no operation comes before
-// another that had ended when it began? The search of Wing and Gong ("Testing and verifying
+// Is there one order of the operations that explains all results, in which no operation comes
+// before another that had ended when it began? The search of Wing and Gong ("Testing and verifying
 // concurrent objects", 1993) with Lowe's memory of failed (ordered set, state) pairs.
 //
 // A Model says what operation `op` (a number) does to an object:
@@ -115,8 +115,8 @@ class LinearizabilitySearch {
     frame->ordered.push_back(op);
   }
 
-  // A read that fits changes nothing for the others: takes all of them at once. Returns the horizon:
-  // whatever starts after it comes after an operation that is not ordered yet.
+  // A read that fits changes nothing for the others: takes all of them at once. Returns the
+  // horizon: whatever starts after it comes after an operation that is not ordered yet.
   uint64_t TakeReads(size_t* first, Frame* frame) {
     for (;;) {
       while (*first < answered_.size() && done_[answered_[*first]]) ++*first;

@@ -65,18 +65,19 @@ class LinkFaults {
   uint64_t Inject(const LinkFaultRule& rule);  // returns the rule's id; ids are never reused
   std::vector<LinkFaultEntry> List() const;    // ascending by id
   bool Clear(uint64_t id);                     // false: no such rule
-  // Returns the last kEventsKept FAULT commands and the last kEventsKept affected messages, oldest first. The two
-  // have separate limits, so that a flood of messages cannot push out the commands.
+  // Returns the last kEventsKept FAULT commands and the last kEventsKept affected messages, oldest
+  // first. The two have separate limits, so that a flood of messages cannot push out the commands.
   std::vector<LinkFaultEvent> Events() const;
-  // TakeId and Record let other kinds of faults (crash, pause, …) share the rule ids and the event log.
+  // TakeId and Record let other kinds of faults (crash, pause, …) share the rule ids and the event
+  // log.
   uint64_t TakeId();
   void Record(std::string what, uint64_t from, uint64_t to);
 
-  // Applies the rules to a Raft message, and returns whether to drop, duplicate or delay it. `what` describes the
-  // message in the event log.
+  // Applies the rules to a Raft message, and returns whether to drop, duplicate or delay it. `what`
+  // describes the message in the event log.
   LinkVerdict Evaluate(uint64_t from, uint64_t to, std::string_view what);
-  // Returns true if a partition rule cuts this direction. Traffic other than Raft messages (service requests and
-  // pings) is affected only by partitions and delays.
+  // Returns true if a partition rule cuts this direction. Traffic other than Raft messages (service
+  // requests and pings) is affected only by partitions and delays.
   bool Partitioned(uint64_t from, uint64_t to) const;
   // Returns true if either direction is cut. A new connection needs both.
   bool Separated(uint64_t a, uint64_t b) const { return Partitioned(a, b) || Partitioned(b, a); }

@@ -14,8 +14,8 @@ inline std::atomic<bool> g_poison_enabled{false};
 inline void EnablePoison() { g_poison_enabled = true; }
 inline bool PoisonEnabled() { return g_poison_enabled.load(std::memory_order_relaxed); }
 
-// Hangs or crashes the process if an argument is "poison:" followed by hang, spin, segfault, stack-overflow,
-// failed-check, bad-alloc or kill. "kill" imitates the kernel's OOM killer.
+// Hangs or crashes the process if an argument is "poison:" followed by hang, spin, segfault,
+// stack-overflow, failed-check, bad-alloc or kill. "kill" imitates the kernel's OOM killer.
 void RunPoison(std::span<const std::string_view> args);
 
 }  // namespace kiwi::fault

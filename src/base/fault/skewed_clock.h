@@ -16,8 +16,8 @@ class SkewedClock final : public Clock {
 
   // Puts the wall clock `ms` ahead of the real one.
   void SetSkewMs(int64_t ms);
-  // Makes the monotonic clock run `percent` faster; `percent` must be above -100. The drift accumulated
-  // so far is kept, so the clock does not jump.
+  // Makes the monotonic clock run `percent` faster; `percent` must be above -100. The drift
+  // accumulated so far is kept, so the clock does not jump.
   void SetDriftPercent(int percent);
 
   int64_t WallMs() override { return WallUs() / 1000; }

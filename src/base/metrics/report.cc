@@ -96,8 +96,8 @@ std::string Report::InfoText() const {
     if (!Wants(1u << i)) continue;
     if (!text.empty()) text += "\r\n";
     text.append("# ").append(kSectionTitles[i]).append("\r\n");
-    // Prefix the Raft fields, because tools read all sections into one map, where Raft's "role" would collide with
-    // Redis's.
+    // Prefix the Raft fields, because tools read all sections into one map, where Raft's "role"
+    // would collide with Redis's.
     const std::string_view prefix = i == BitOf(kInfoRaft) ? "raft_" : "";
     for (const auto& [name, value] : fields_[i]) {
       text.append(prefix).append(name).append(":").append(value.ToString()).append("\r\n");

@@ -8,9 +8,10 @@
 //   const NodeStatus status = GetStatus();
 //   rows.Gauge("term", {"kiwi_raft_term", "Current term."}, status.term);
 //
-// The rows are the only list of statistics, so every name that is printed has a real value. A report ignores the
-// rows that were not asked for, but their arguments are still evaluated. Guard costly reads with
-// in_info() or in_metrics(): INFO must stay cheap, and a scrape must not wait for the keyspace.
+// The rows are the only list of statistics, so every name that is printed has a real value. A
+// report ignores the rows that were not asked for, but their arguments are still evaluated. Guard
+// costly reads with in_info() or in_metrics(): INFO must stay cheap, and a scrape must not wait for
+// the keyspace.
 #pragma once
 
 #include <concepts>
@@ -184,7 +185,8 @@ class Samples {
   const double scale_;
 };
 
-// Adds rows to a report, which must outlive this object. A `name` parameter always names an INFO field.
+// Adds rows to a report, which must outlive this object. A `name` parameter always names an INFO
+// field.
 class Rows {
  public:
   using Getter = FunctionRef<void(Samples&)>;
@@ -198,7 +200,8 @@ class Rows {
 
   // Returns rows whose samples have a further label, and whose fields begin with `prefix`.
   Rows With(std::string_view label, const Value& value, std::string_view prefix = "") const;
-  // Returns a copy. If `present` is false, the copy declares its metric families, but adds no samples or fields.
+  // Returns a copy. If `present` is false, the copy declares its metric families, but adds no
+  // samples or fields.
   Rows If(bool present) const;
 
   // --- INFO only ---

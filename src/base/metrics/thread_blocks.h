@@ -1,8 +1,8 @@
-// Keeps one block of counters for each thread. A thread writes only its own block, so recording takes
-// no lock and shares no cache line. Readers sum all blocks.
+// Keeps one block of counters for each thread. A thread writes only its own block, so recording
+// takes no lock and shares no cache line. Readers sum all blocks.
 //
-// When a thread ends, its block keeps its counts and passes to the next new thread. So nothing is lost
-// or counted twice, and the number of blocks is the largest number of concurrent threads.
+// When a thread ends, its block keeps its counts and passes to the next new thread. So nothing is
+// lost or counted twice, and the number of blocks is the largest number of concurrent threads.
 #pragma once
 
 #include <atomic>
@@ -21,8 +21,8 @@ inline void Bump(std::atomic<uint64_t>& value, uint64_t n) {
   value.store(value.load(std::memory_order_relaxed) + n, std::memory_order_relaxed);
 }
 
-// Thread-safe. A thread caches only one block per Block type, so Local takes a lock whenever the thread alternates
-// between two ThreadBlocks of the same type.
+// Thread-safe. A thread caches only one block per Block type, so Local takes a lock whenever the
+// thread alternates between two ThreadBlocks of the same type.
 template <typename Block>
 class ThreadBlocks {
  public:
@@ -34,16 +34,16 @@ class ThreadBlocks {
 
   // Returns the calling thread's block, which is valid until the thread or this object ends.
   Block& Local() {
-    // `held` duplicates the Lease's block pointer, because each access to a thread_local with a destructor, such as
-    // Lease, costs a function call.
+    // `held` duplicates the Lease's block pointer, because each access to a thread_local with a
+    // destructor, such as Lease, costs a function call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
       held = {id_, Lease::OfThread().Take(shared_)};
     return *held.block;
   }
 
-  // Calls fn(const Block&) for all blocks, including those of ended threads. Meanwhile a new thread's
-  // first call of Local waits.
+  // Calls fn(const Block&) for all blocks, including those of ended threads. Meanwhile a new
+  // thread's first call of Local waits.
   template <typename Fn>
   void ForEach(Fn fn) const {
     MutexLock lock(shared_->mu);

@@ -17,7 +17,8 @@
 namespace kiwi::scheduler {
 
 // One level of the priority channel: a bounded queue, and the tasks that wait for room in it
-// (docs/decisions/053-one-order-per-priority.md). The queue has one FIFO per Affinity, called a lane.
+// (docs/decisions/053-one-order-per-priority.md). The queue has one FIFO per Affinity, called a
+// lane.
 //
 // Thread-safe. Producers take a short lock, which gives their tasks a total order. Consumers take
 // no lock unless tasks are waiting for room.
@@ -31,14 +32,16 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    // The number of tasks from TryPushBehindFast that this pop has released to the workers. The caller must wake them.
+    // The number of tasks from TryPushBehindFast that this pop has released to the workers. The
+    // caller must wake them.
     int moved = 0;
   };
 
   // Queues the task and returns true, unless the queue is full or other tasks wait for room.
   bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
-  // Queues a worker-only task in the FIFO of the fast (kAny) tasks, so that it cannot overtake them. The TryPop that
-  // reaches it moves it to the workers' FIFO. Returns false if no fast task is queued or the level is full.
+  // Queues a worker-only task in the FIFO of the fast (kAny) tasks, so that it cannot overtake
+  // them. The TryPop that reaches it moves it to the workers' FIFO. Returns false if no fast task
+  // is queued or the level is full.
   bool TryPushBehindFast(Task* task) {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
@@ -77,8 +80,9 @@ class TaskQueue {
     }
     return popped;
   }
-  // Moves waiting tasks into the queue while it has room, the oldest first. No task is left waiting beside free room:
-  // `popped` and `has_waiting_` are seq_cst, so either a consumer sees the new task or its producer sees the room.
+  // Moves waiting tasks into the queue while it has room, the oldest first. No task is left waiting
+  // beside free room: `popped` and `has_waiting_` are seq_cst, so either a consumer sees the new
+  // task or its producer sees the room.
   Admitted Admit() {
     Admitted admitted;
     if (!has_waiting_.load(std::memory_order_seq_cst)) [[likely]]
@@ -91,7 +95,8 @@ class TaskQueue {
     }
     return admitted;
   }
-  // Sets the maximum number of queued tasks. The caller must then call Admit, in case there is more room now.
+  // Sets the maximum number of queued tasks. The caller must then call Admit, in case there is more
+  // room now.
   void SetCapacity(size_t tasks) {
     WriterLock lock(mu_);
     capacity_ = tasks;
@@ -120,8 +125,8 @@ class TaskQueue {
     Task* task = nullptr;
     Affinity affinity = Affinity::kAny;
   };
-  // The FIFO of one Affinity. ConcurrentQueue keeps the order only per producer, so all threads share one producer
-  // token. The counters of producers and consumers are on separate cache lines.
+  // The FIFO of one Affinity. ConcurrentQueue keeps the order only per producer, so all threads
+  // share one producer token. The counters of producers and consumers are on separate cache lines.
   struct Lane {
     alignas(64) std::atomic<uint64_t> pushed{0};
     alignas(64) std::atomic<uint64_t> popped{0};
@@ -143,7 +148,8 @@ class TaskQueue {
     KIWI_CHECK(lane.queue.enqueue(lane.producer, entry), "out of memory");
     lane.pushed.fetch_add(1, std::memory_order_seq_cst);  // SleepGate::Wake needs seq_cst.
   }
-  // Moves a task from TryPushBehindFast to the worker-only lane. It keeps counting toward the level's capacity.
+  // Moves a task from TryPushBehindFast to the worker-only lane. It keeps counting toward the
+  // level's capacity.
   void MoveToOwnLane(Entry entry, Lane& from) KIWI_EXCLUDES(mu_) {
     WriterLock lock(mu_);
     Enqueue(entry, entry.affinity);
@@ -177,8 +183,9 @@ class SleepGate {
   // first publish its work with a seq_cst operation.
   void Wake(int n);
 
-  // Sleeps until Wake is called, but at most timeout_ms. Calls `has_work` after incrementing waiting_, so no task is
-  // missed: either `has_work` sees it, or its producer sees this thread waiting and wakes it.
+  // Sleeps until Wake is called, but at most timeout_ms. Calls `has_work` after incrementing
+  // waiting_, so no task is missed: either `has_work` sees it, or its producer sees this thread
+  // waiting and wakes it.
   template <typename HasWork>
   void Sleep(int timeout_ms, HasWork has_work) {
     waiting_.fetch_add(1, std::memory_order_seq_cst);
@@ -203,12 +210,12 @@ class SleepGate {
 };
 
 inline void SleepGate::Wake(int n) {
-  // The caller's push, this load, and Sleep's increment and has_work() are all seq_cst. So either this thread sees the
-  // sleeper, or the sleeper sees the work (as in Dekker's algorithm).
+  // The caller's push, this load, and Sleep's increment and has_work() are all seq_cst. So either
+  // this thread sees the sleeper, or the sleeper sees the work (as in Dekker's algorithm).
   if (waiting_.load(std::memory_order_seq_cst) == 0) {
     pending_.exchange(true, std::memory_order_seq_cst);
-    // A thread that has entered Sleep meanwhile may have missed pending_. If there is one, continue below and wake
-    // it explicitly.
+    // A thread that has entered Sleep meanwhile may have missed pending_. If there is one, continue
+    // below and wake it explicitly.
     if (waiting_.load(std::memory_order_seq_cst) == 0) return;
   }
   MutexLock lock(mu_);
@@ -216,7 +223,8 @@ inline void SleepGate::Wake(int n) {
     ++wakeups_;
     wakeup_granted_.NotifyOne();
   }
-  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForToken checks it under the mutex.
+  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForToken checks it under
+  // the mutex.
   if (n > 0) pending_.store(true, std::memory_order_seq_cst);
 }
 

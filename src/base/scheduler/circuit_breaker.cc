@@ -99,8 +99,8 @@ void CircuitBreaker::Tick(int64_t now_ms) {
   Evaluate();
 }
 
-// Opens the levels that have too many failures. Starts with Low, so that if two levels fail at once, the lower one
-// records kFailures as its cause and not kLevelAbove.
+// Opens the levels that have too many failures. Starts with Low, so that if two levels fail at
+// once, the lower one records kFailures as its cause and not kLevelAbove.
 void CircuitBreaker::Evaluate() {
   for (size_t l = kPriorityCount; --l >= kHighest;) {
     const Level& level = levels_[l];
@@ -108,8 +108,8 @@ void CircuitBreaker::Evaluate() {
     const BreakerCounts own = Sum(l, level.count_from);
     if (ExceedsThreshold(own)) Open(l, BreakerCause::kFailures, own);
   }
-  // Now test each level together with the higher ones. Their successes count too, because otherwise a few failures of
-  // a busy level would open an idle level below it.
+  // Now test each level together with the higher ones. Their successes count too, because otherwise
+  // a few failures of a busy level would open an idle level below it.
   for (size_t l = kPriorityCount; --l > kHighest;) {
     BreakerCounts sum;
     for (size_t above = l; above >= kHighest && levels_[l].state == BreakerState::kClosed;

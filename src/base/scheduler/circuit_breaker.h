@@ -87,10 +87,12 @@ class CircuitBreaker {
 
   explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
 
-  // Decides whether a request may run. Pass `may_probe` only if the caller will report its result to EndProbe.
+  // Decides whether a request may run. Pass `may_probe` only if the caller will report its result
+  // to EndProbe.
   Admission Admit(Priority level, bool may_probe, int64_t now_ms);
   void Record(Priority level, const BreakerCounts& counts, int64_t now_ms);
-  // Reports the result of a probe that Admit has let through. Probes from an earlier half-open period are ignored.
+  // Reports the result of a probe that Admit has let through. Probes from an earlier half-open
+  // period are ignored.
   void EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ms);
   // Opens levels and makes them half-open when the time has come. Call it a few times per second.
   void Tick(int64_t now_ms);

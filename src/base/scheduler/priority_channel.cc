@@ -11,7 +11,8 @@ namespace {
 
 constexpr auto kCriticalLevel = static_cast<size_t>(Priority::kCritical);
 
-// Per-thread scheduling state: which level, and which Affinity within a level, the thread serves next.
+// Per-thread scheduling state: which level, and which Affinity within a level, the thread serves
+// next.
 struct Turns {
   SmoothWeights<kPriorityCount> levels;
   std::array<bool, kPriorityCount> worker_lane_first = {};
@@ -30,14 +31,15 @@ struct PriorityChannel::Impl {
   SleepGate reserve_gate;
 
   void WakeForLevel(size_t level, int workers) {
-    // If no worker sleeps, all may stay busy for long, so wake the reserve worker for an urgent task. If one does
-    // sleep, it wakes up and either takes this task or wakes the reserve worker itself (TryPopForWorker).
+    // If no worker sleeps, all may stay busy for long, so wake the reserve worker for an urgent
+    // task. If one does sleep, it wakes up and either takes this task or wakes the reserve worker
+    // itself (TryPopForWorker).
     if (IsUrgent(level) && gate.waiting() == 0) reserve_gate.Wake(1);
     gate.Wake(workers);
   }
 
-  // Moves tasks that wait for room into the level, and wakes threads for them. If the caller is a net loop, no loop is
-  // woken, because the caller will pop the fast tasks itself.
+  // Moves tasks that wait for room into the level, and wakes threads for them. If the caller is a
+  // net loop, no loop is woken, because the caller will pop the fast tasks itself.
   void Admit(size_t level, bool on_loop) {
     const TaskQueue::Admitted admitted = levels[level].Admit();
     if (admitted.worker_only > 0) WakeForLevel(level, admitted.worker_only);
@@ -51,7 +53,8 @@ struct PriorityChannel::Impl {
     return popped.task;
   }
 
-  // Pops a task of the level. Workers alternate between fast and worker-only tasks, so that neither kind starves.
+  // Pops a task of the level. Workers alternate between fast and worker-only tasks, so that neither
+  // kind starves.
   Task* PopLevel(size_t level, bool on_loop) {
     if (on_loop) return PopLane(level, Affinity::kAny, on_loop);
     bool& worker_lane_first = turns.worker_lane_first[level];
@@ -63,8 +66,8 @@ struct PriorityChannel::Impl {
     return task;
   }
 
-  // Returns true if the reserve worker serves the level. With weighted scheduling it serves only Critical, because High
-  // would otherwise get more than its share.
+  // Returns true if the reserve worker serves the level. With weighted scheduling it serves only
+  // Critical, because High would otherwise get more than its share.
   bool IsUrgent(size_t level) const {
     const Priority least =
         weighted.load(std::memory_order_relaxed) ? Priority::kCritical : Priority::kHigh;
@@ -147,8 +150,8 @@ bool PriorityChannel::Withdraw(WaitId wait_id, Priority priority) {
 
 Task* PriorityChannel::TryPopForWorker() {
   Task* const task = impl_->Pop(/*on_loop=*/false);
-  // Wake the reserve worker if an urgent task is still queued. This thread may have consumed the wake-up that was meant
-  // for that task, and `task` may take long.
+  // Wake the reserve worker if an urgent task is still queued. This thread may have consumed the
+  // wake-up that was meant for that task, and `task` may take long.
   if (task != nullptr && impl_->UrgentWaits()) impl_->reserve_gate.Wake(1);
   return task;
 }

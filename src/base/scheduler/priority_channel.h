@@ -79,8 +79,8 @@ class PriorityChannel {
   // or, if it is a net loop, pops it itself.
   Task* TryPopForWorker();
   Task* TryPopInline();
-  // Returns the next task of a priority above `level`, or null, for a worker that interrupts a long task. With weighted
-  // scheduling, it returns only Critical tasks.
+  // Returns the next task of a priority above `level`, or null, for a worker that interrupts a long
+  // task. With weighted scheduling, it returns only Critical tasks.
   Task* TryPopAbove(Priority level);
 
   // For the reserve worker. Returns only kWorkerOnly tasks of Critical and, with strict scheduling,

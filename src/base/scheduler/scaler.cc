@@ -9,7 +9,8 @@ namespace kiwi::scheduler {
 
 namespace {
 
-// A growth also succeeds if it lowers the load by this fraction, because the same work is then done with less waiting.
+// A growth also succeeds if it lowers the load by this fraction, because the same work is then done
+// with less waiting.
 constexpr double kLoadRelief = 0.25;
 constexpr int kMaxPatience = 16;
 
@@ -133,7 +134,8 @@ int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
 
 namespace {
 
-// The rate of backpressure events is measured over a second, so that one event in a short interval does not inflate it.
+// The rate of backpressure events is measured over a second, so that one event in a short interval
+// does not inflate it.
 constexpr int64_t kEventWindowMs = 1000;
 
 // Weight of the latest observation in the average delay.
@@ -179,7 +181,8 @@ PoolInput Scaler::NetworkInput(const Observation& o) {
   in.pressure = PressureOf(
       std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
       queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
-  // Cap the delay, because an iteration that another process has preempted is long but says little about the load.
+  // Cap the delay, because an iteration that another process has preempted is long but says little
+  // about the load.
   const double delay_sum_us =
       std::min(static_cast<double>(o.loop_delay_sum_us), high_us * o.network_threads);
   average_delay_sum_us_ += (delay_sum_us - average_delay_sum_us_) * kDelayWeight;

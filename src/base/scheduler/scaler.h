@@ -58,8 +58,8 @@ struct ResizeRecord {
   ResizeCause cause = ResizeCause::kBounds;
   double throughput_before = 0;  // commands per second
   double throughput_after = -1;  // -1: not evaluated (yet, or because of another change)
-  // For a growth, an upper bound of the scaler's reaction time: the time since the last observation at which growing
-  // was not needed or not allowed.
+  // For a growth, an upper bound of the scaler's reaction time: the time since the last observation
+  // at which growing was not needed or not allowed.
   int64_t reaction_ms = 0;
 };
 
@@ -131,8 +131,9 @@ struct ScalerOptions {
 
   // The network pool has two signals: the number of parsed commands that wait for the channel, and
   // the delay of one loop iteration. The load is high if either is high, and low if both are low.
-  // To evaluate a growth, the signals are summed over all loops, because per-loop values fall with every growth.
-  // The pool may shrink if the same total delay, spread over fewer loops, would still be low.
+  // To evaluate a growth, the signals are summed over all loops, because per-loop values fall with
+  // every growth. The pool may shrink if the same total delay, spread over fewer loops, would still
+  // be low.
   double network_queue_high = 256;
   double network_queue_low = 16;
   int64_t loop_delay_high_us = 2000;

@@ -151,7 +151,8 @@ bool WorkerPool::Impl::AddSubstitute() {
   return true;
 }
 
-// Only lowers the count. A surplus thread notices that in ShouldLeave, after its task or its next check for work.
+// Only lowers the count. A surplus thread notices that in ShouldLeave, after its task or its next
+// check for work.
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;

@@ -27,8 +27,8 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine. If that thread is a worker, its pool runs one
-  // more thread meanwhile, as a substitute. Scopes may nest.
+  // Marks a scope in which the calling thread waits for another machine. If that thread is a
+  // worker, its pool runs one more thread meanwhile, as a substitute. Scopes may nest.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool

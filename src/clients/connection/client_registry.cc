@@ -244,8 +244,8 @@ void ClientRegistry::ForEach(const std::function<void(ClientRecord&)>& visit) co
   }
 }
 
-// Some libraries send INFO on each new connection, so the cost of INFO must not grow with the number of clients. With
-// many clients, the sums are therefore cached for 100 ms.
+// Some libraries send INFO on each new connection, so the cost of INFO must not grow with the
+// number of clients. With many clients, the sums are therefore cached for 100 ms.
 ClientRegistry::Sums ClientRegistry::RecentSums() {
   constexpr size_t kExactClientsMax = 256;
   constexpr int64_t kAgeNsMax = 100'000'000;

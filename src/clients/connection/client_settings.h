@@ -43,7 +43,8 @@ struct PriorityOptions {
   scheduler::Priority others = scheduler::Priority::kNormal;
   std::vector<std::string> high_commands;
   std::vector<std::string> low_commands;
-  // Pairs of a user name and a priority. For that user, the priority replaces `others` and caps `high_commands`.
+  // Pairs of a user name and a priority. For that user, the priority replaces `others` and caps
+  // `high_commands`.
   std::vector<std::string> users;
 };
 
@@ -113,8 +114,8 @@ class ClientSettings {
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;
-  // Default priorities by command id. Table 0 is for users that user-priorities does not list, and table 1 + level is
-  // for the users that it lists with that level.
+  // Default priorities by command id. Table 0 is for users that user-priorities does not list, and
+  // table 1 + level is for the users that it lists with that level.
   static constexpr size_t kPriorityTables = 1 + scheduler::kPriorityCount;
   using PriorityTable = std::vector<std::atomic<scheduler::Priority>>;
   std::array<PriorityTable, kPriorityTables> default_priorities_;

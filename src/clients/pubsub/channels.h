@@ -68,8 +68,9 @@ class Channels {
       KIWI_EXCLUDES(mu_);
   void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
 
-  // From now on, revokes the subscriptions to shard channels whose slot belongs to another shard, and alerts their
-  // clients. Call this before the first command. This object and `slots` must exist as long as commands run.
+  // From now on, revokes the subscriptions to shard channels whose slot belongs to another shard,
+  // and alerts their clients. Call this before the first command. This object and `slots` must
+  // exist as long as commands run.
   void FollowSlots(keyspace::SlotStates* slots);
 
   // Sends a message to the subscribers on this node and returns their number. `kind` is kChannel or
@@ -91,7 +92,8 @@ class Channels {
   Queues FindSubscribers(FunctionRef<bool(std::string_view name, bool is_pattern)> matches) const
       KIWI_EXCLUDES(mu_);
 
-  // Starts recording the names whose subscriber counts change, so that TakeChanges can pass them to other nodes.
+  // Starts recording the names whose subscriber counts change, so that TakeChanges can pass them to
+  // other nodes.
   void NoteChanges() { notes_changes_ = true; }
   bool changed() const { return changed_.load(std::memory_order_relaxed); }
   // Returns the current counts of the names that have changed since the last call.
@@ -139,8 +141,8 @@ class Subscriptions final : public commands::SubscriptionsView {
   size_t bytes() const { return bytes_; }
   // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
   void Clear();
-  // Ends the subscriptions to shard channels whose slot has left this shard. Writes the messages that have arrived, and
-  // then `sunsubscribe` for each ended subscription.
+  // Ends the subscriptions to shard channels whose slot has left this shard. Writes the messages
+  // that have arrived, and then `sunsubscribe` for each ended subscription.
   void EndRevoked(resp::ReplyWriter& reply);
 
   // --- commands::SubscriptionsView ---

@@ -21,7 +21,8 @@ struct Words {
 constexpr std::array<Words, kSubscriptionKinds> kWords = {
     {{"subscribe", "unsubscribe"}, {"psubscribe", "punsubscribe"}, {"ssubscribe", "sunsubscribe"}}};
 
-// Returns the count for an (un)subscribe reply. Channels and patterns count together, and shard channels separately.
+// Returns the count for an (un)subscribe reply. Channels and patterns count together, and shard
+// channels separately.
 int64_t CountFor(const SubscriptionsView& subscriptions, Kind kind) {
   if (kind == Kind::kShardChannel) return static_cast<int64_t>(subscriptions.Count(kind));
   return static_cast<int64_t>(subscriptions.Count(Kind::kChannel) +
@@ -43,7 +44,8 @@ void Subscribe(Context& ctx) {
   }
 }
 
-// Ends one subscription, and writes its reply. `name` is null if there was nothing to unsubscribe from.
+// Ends one subscription, and writes its reply. `name` is null if there was nothing to unsubscribe
+// from.
 void ReplyUnsubscribed(Context& ctx, Kind kind, const std::string_view* name) {
   SubscriptionsView& subscriptions = ctx.session->subscriptions();
   if (name != nullptr) {

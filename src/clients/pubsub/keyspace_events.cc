@@ -112,7 +112,8 @@ void KeyspaceEvents::Publish(char event_class, std::string_view event, int db,
     Deliver(event_class, "__keyevent" + suffix + std::string(event), key);
 }
 
-// Publishes an event for hash fields, with the channels and payloads of Redis 8.8's subkey notifications.
+// Publishes an event for hash fields, with the channels and payloads of Redis 8.8's subkey
+// notifications.
 void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int db,
                                    std::string_view key, std::span<const std::string_view> fields) {
   const int64_t wanted = classes();
@@ -129,8 +130,9 @@ void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int
     Deliver(event_class, fmt::format("__subkeyevent@{}__:{}", db, event),
             fmt::format("{}:{}|{}", key.size(), key, list));
   }
-  // Skip the per-field channels for long keys and keys with a line break. Each channel repeats the key, so a long one
-  // would multiply the command's work, and a line break would make the channel's name ambiguous.
+  // Skip the per-field channels for long keys and keys with a line break. Each channel repeats the
+  // key, so a long one would multiply the command's work, and a line break would make the channel's
+  // name ambiguous.
   constexpr size_t kItemKeyBytesMax = 1024;
   if ((wanted & EventClass('I')) != 0 && key.size() <= kItemKeyBytesMax &&
       key.find('\n') == std::string_view::npos) {
@@ -144,7 +146,8 @@ void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int
 }
 
 void KeyspaceEvents::Deliver(char event_class, std::string channel, std::string_view text) {
-  // Deliver keymiss events directly, because they come from any thread and only the applier may use staged_.
+  // Deliver keymiss events directly, because they come from any thread and only the applier may use
+  // staged_.
   if (event_class == 'm' || staged_.empty()) {
     channels_.Deliver(SubscriptionKind::kChannel, channel, text);
   } else {

@@ -17,7 +17,8 @@
 
 namespace kiwi::pubsub {
 
-// Only the applier calls the methods that report changes. Any thread that runs a read may call OnKeysMissed.
+// Only the applier calls the methods that report changes. Any thread that runs a read may call
+// OnKeysMissed.
 class KeyspaceEvents final : public keyspace::ChangeListener {
  public:
   // `next` receives each change first. The arguments must outlive this object.
@@ -50,8 +51,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     next_.OnEntryApplied();
   }
 
-  // Forces Redis replicas into a full sync if slots have left or arrived. If some have left, also calls
-  // OnDatabaseChanged on the next listener. The applier calls this after each change of the slot states.
+  // Forces Redis replicas into a full sync if slots have left or arrived. If some have left, also
+  // calls OnDatabaseChanged on the next listener. The applier calls this after each change of the
+  // slot states.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
   // Returns true if a subscriber may want keymiss events.
@@ -83,8 +85,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   replicas::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
-  // The messages that the current log record has published. They wait until it is applied completely, because it may
-  // still be skipped as poison. Keyspace events that follow them wait too, to keep the order.
+  // The messages that the current log record has published. They wait until it is applied
+  // completely, because it may still be skipped as poison. Keyspace events that follow them wait
+  // too, to keep the order.
   std::vector<Staged> staged_;
   size_t staged_bytes_ = 0;
 };

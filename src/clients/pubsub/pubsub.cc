@@ -14,9 +14,9 @@ namespace kiwi::pubsub {
 
 namespace {
 
-// Returns true if `barrier` comes from the peer whose newest barrier is `last_barrier`, and has not arrived yet. Each
-// process numbers its barriers from a random start, like TCP sequence numbers, so a barrier slightly ahead of a
-// peer's newest one must be that peer's.
+// Returns true if `barrier` comes from the peer whose newest barrier is `last_barrier`, and has not
+// arrived yet. Each process numbers its barriers from a random start, like TCP sequence numbers, so
+// a barrier slightly ahead of a peer's newest one must be that peer's.
 bool IsInTransit(uint64_t barrier, uint64_t last_barrier) {
   constexpr uint64_t kWindow = uint64_t{1} << 32;
   return barrier != 0 && barrier - last_barrier - 1 < kWindow;
@@ -84,7 +84,8 @@ void HoldbackQueue::DeliverReady() {
     const Held& first = held_.begin()->second;
     if (MustWait(position, first.barrier)) {
       if (bytes_.load() <= kBytesMax && clock_->MonotonicNs() < first.deadline_ns) return;
-      // Stop waiting for the peer whose barrier is overdue, so that it does not delay every later message as well.
+      // Stop waiting for the peer whose barrier is overdue, so that it does not delay every later
+      // message as well.
       std::erase_if(last_barriers_,
                     [&](const auto& peer) { return IsInTransit(first.barrier, peer.second); });
     }
@@ -128,7 +129,8 @@ uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
   if (holdback_.empty()) {
     here = Deliver(kind, channel, message);
   } else {
-    // Queue the message, because one from this connection's last script may still be in the holdback queue.
+    // Queue the message, because one from this connection's last script may still be in the
+    // holdback queue.
     here = channels_.Receivers(kind, channel);
     holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
   }

@@ -40,7 +40,8 @@ namespace kiwi::pubsub {
 // route may be faster. So each kind waits for the other:
 // - A direct message names the last entry that published anything on its node. The receiver holds
 //   it until that entry is applied.
-// - A logged message names a barrier: a numbered marker that its node has sent after its direct messages. The
+// - A logged message names a barrier: a numbered marker that its node has sent after its direct
+// messages. The
 //   receiver holds it until that barrier arrives.
 
 // The class is thread-safe.
@@ -62,10 +63,11 @@ class HoldbackQueue {
   HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
       : clock_(clock), deliver_(std::move(deliver)) {}
 
-  // Delivers a message that bypassed the log, once the messages of the entry at index `after` have been delivered.
+  // Delivers a message that bypassed the log, once the messages of the entry at index `after` have
+  // been delivered.
   void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
-  // Delivers a message of the entry at `index`, which is being applied. It waits for the direct messages that its node
-  // sent before the marker `barrier`.
+  // Delivers a message of the entry at `index`, which is being applied. It waits for the direct
+  // messages that its node sent before the marker `barrier`.
   void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
       KIWI_EXCLUDES(mu_);
   // Notes that the log is applied up to `index`, and delivers the messages that are ready.
@@ -79,7 +81,8 @@ class HoldbackQueue {
   bool empty() const { return bytes_.load() == 0; }
 
  private:
-  // The delivery order: the messages of entry `index` come before the direct messages that wait for that entry.
+  // The delivery order: the messages of entry `index` come before the direct messages that wait for
+  // that entry.
   struct Position {
     raft::LogIndex index = 0;
     bool direct = false;
@@ -103,8 +106,8 @@ class HoldbackQueue {
 
   Clock* const clock_;
   const std::function<void(const Message&)> deliver_;
-  // Push writes bytes_ and then reads applied_; Advance does the reverse. So at least one of them sees both writes, and
-  // a message that has become ready is not left waiting.
+  // Push writes bytes_ and then reads applied_; Advance does the reverse. So at least one of them
+  // sees both writes, and a message that has become ready is not left waiting.
   std::atomic<raft::LogIndex> applied_{0};
   std::atomic<size_t> bytes_{0};
 
@@ -124,12 +127,14 @@ inline constexpr raft::ServiceKind kBarrierKind = 12;
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
-  // With `counts_all_nodes`, replies include the subscribers on other nodes. It is false with cluster-enabled, as in a
-  // Redis Cluster. The clock must outlive the object. `applied_index` returns this node's applied index, on any thread.
+  // With `counts_all_nodes`, replies include the subscribers on other nodes. It is false with
+  // cluster-enabled, as in a Redis Cluster. The clock must outlive the object. `applied_index`
+  // returns this node's applied index, on any thread.
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
-  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive the clients.
+  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive the
+  // clients.
   void SetFeed(replicas::ReplicationFeed* feed) { feed_ = feed; }
   // Carries the messages of this node's clients to other shards. It gets both logged and direct
   // messages, so that each connection's messages take one route. Any thread may call it, and it
@@ -141,7 +146,8 @@ class Pubsub final : public commands::PubsubView {
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
   }
-  // Counts dropped messages. A message counts once for each node or shard that it could not be sent to.
+  // Counts dropped messages. A message counts once for each node or shard that it could not be sent
+  // to.
   void CountDropped(uint64_t messages) { dropped_.fetch_add(messages, std::memory_order_relaxed); }
   uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
 
@@ -160,10 +166,11 @@ class Pubsub final : public commands::PubsubView {
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      uint64_t barrier);
   void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
-  // Sets whether the next log records come from a client of this process. Only their messages go to other shards.
+  // Sets whether the next log records come from a client of this process. Only their messages go to
+  // other shards.
   void SetOwnRecords(bool own) { own_records_ = own; }
-  // Makes other nodes hold later messages until they have applied the current entry. The entry changes a user, so it
-  // may close subscribers that must not get those messages.
+  // Makes other nodes hold later messages until they have applied the current entry. The entry
+  // changes a user, so it may close subscribers that must not get those messages.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
   void OnSnapshotInstalled() { last_logged_.store(0, std::memory_order_relaxed); }
@@ -175,9 +182,9 @@ class Pubsub final : public commands::PubsubView {
   void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);   // The link to `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
-  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration, before replies are
-  // sent. The counts then leave before the reply to SUBSCRIBE does, so that a client that has seen the reply finds
-  // its subscription counted on the other nodes.
+  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
+  // before replies are sent. The counts then leave before the reply to SUBSCRIBE does, so that a
+  // client that has seen the reply finds its subscription counted on the other nodes.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
       SendChangedCounts();
@@ -222,7 +229,8 @@ class Pubsub final : public commands::PubsubView {
   std::atomic<bool> any_peer_{false};        // up_ is not empty.
   std::atomic<bool> any_uninformed_{false};  // A peer may be missing from informed_.
 
-  // Held while barrier_ is raised and sent, so that no log entry names a barrier that has not been sent to the peers.
+  // Held while barrier_ is raised and sent, so that no log entry names a barrier that has not been
+  // sent to the peers.
   Mutex barrier_mu_;
   uint64_t barrier_ KIWI_GUARDED_BY(barrier_mu_);
   std::atomic<bool> sent_since_barrier_{false};

@@ -15,7 +15,8 @@ namespace {
 
 constexpr std::string_view kChannel = "__redis__:invalidate";
 
-// Writes the keys of an invalidation. With `all`, writes null, which means that any key may have changed.
+// Writes the keys of an invalidation. With `all`, writes null, which means that any key may have
+// changed.
 void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool all) {
   if (all) return writer.Null();
   writer.Array(keys.size());

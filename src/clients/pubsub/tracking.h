@@ -66,13 +66,14 @@ class Tracking final : public keyspace::ChangeListener {
   // Tracks a key that the client has read. The caller holds the key's stripe.
   void NoteRead(uint64_t client_id, std::string_view key) KIWI_EXCLUDES(mu_);
 
-  // Sets the maximum number of tracked keys, or 0 for no limit, and enforces it. Call PushQueue::Wake afterwards.
+  // Sets the maximum number of tracked keys, or 0 for no limit, and enforces it. Call
+  // PushQueue::Wake afterwards.
   void SetMaxKeys(size_t keys) KIWI_EXCLUDES(mu_) {
     max_keys_ = keys;
     Maintain();
   }
-  // Invalidates keys until no more than the maximum are tracked. Call this several times a second, and PushQueue::Wake
-  // afterwards.
+  // Invalidates keys until no more than the maximum are tracked. Call this several times a second,
+  // and PushQueue::Wake afterwards.
   void Maintain() KIWI_EXCLUDES(mu_);
   TrackingStats stats() const KIWI_EXCLUDES(mu_);
   void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);

@@ -28,9 +28,9 @@ void Fail(Context& ctx, std::string_view why) {
   ctx.session->CloseAfterReply();
 }
 
-// Refuses a replica that cannot load expiring hash fields, because it would delete its own data before the load fails.
-// The error is NOMASTERLINK, after which a replica logs the text and retries; any other would make it fall back to
-// SYNC.
+// Refuses a replica that cannot load expiring hash fields, because it would delete its own data
+// before the load fails. The error is NOMASTERLINK, after which a replica logs the text and
+// retries; any other would make it fall back to SYNC.
 void RefuseOlderReplica(Context& ctx) {
   ctx.reply.Error(
       "NOMASTERLINK A hash field has a time to live, so only Valkey 9 or later can replicate");
@@ -46,7 +46,8 @@ bool HasExpiringFields(Context& ctx) {
   return found;
 }
 
-// Queues the RDB file as a series of deferred replies, so that each piece is read only when the client is ready for it.
+// Queues the RDB file as a series of deferred replies, so that each piece is read only when the
+// client is ready for it.
 void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
   for (uint64_t at = 0; at < file.bytes; at += kPieceBytes) {
@@ -70,9 +71,11 @@ void Synchronize(Context& ctx, bool partial_form) {
   }
   ReplicaClient& replica = ctx.session->replica();
   ReplicaOptions& options = replica.options();
-  // Clients that use SYNC or want only the file are tools, and get expiring hash fields too, as they do from Valkey.
+  // Clients that use SYNC or want only the file are tools, and get expiring hash fields too, as
+  // they do from Valkey.
   if (!partial_form || options.only_data) options.takes_field_expiry = true;
-  // Check before making the file: a refused replica retries every second, and each file costs a checkpoint.
+  // Check before making the file: a refused replica retries every second, and each file costs a
+  // checkpoint.
   if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
   if (!options.only_data) replica.Follow();
   const Result<DataFile> file = ctx.server->data_files->Make(options);
@@ -94,13 +97,14 @@ void Synchronize(Context& ctx, bool partial_form) {
   SendFile(ctx, *file);
 }
 
-// As in Redis, SYNC from a client that is already a replica is ignored, because a reply would corrupt its stream.
+// As in Redis, SYNC from a client that is already a replica is ignored, because a reply would
+// corrupt its stream.
 void Sync(Context& ctx) {
   if (!ctx.session->replica().follows()) Synchronize(ctx, /*partial_form=*/false);
 }
 
-// PSYNC id offset: the replica asks for the stream from this byte on, counting from 1. A new replica
-// sends the id "?".
+// PSYNC id offset: the replica asks for the stream from this byte on, counting from 1. A new
+// replica sends the id "?".
 void Psync(Context& ctx) {
   ReplicaClient& replica = ctx.session->replica();
   int64_t wanted = 0;
@@ -113,7 +117,8 @@ void Psync(Context& ctx) {
       replica.options().names_stream ? "+CONTINUE " + position.id + "\r\n" : "+CONTINUE\r\n";
 }
 
-// Parses the value of REPLCONF rdb-filter-only into `options`. Returns false after writing an error.
+// Parses the value of REPLCONF rdb-filter-only into `options`. Returns false after writing an
+// error.
 bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   options->keys = value.empty();
   options->functions = value.empty() || EqualsIgnoreCase(value, "functions");

@@ -15,8 +15,8 @@ namespace {
 constexpr char kName[] = "replica.rdb";
 constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
-// Converts the checkpoint into an RDB file. Ends with a sync, because the RocksDB and LevelDB engines cannot read an
-// unsynced file.
+// Converts the checkpoint into an RDB file. Ends with a sync, because the RocksDB and LevelDB
+// engines cannot read an unsynced file.
 Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
                  const ReplicaOptions& options, storage::FileWriter& file) {
   const raft::EntryTime& clock = checkpoint.host.clock;

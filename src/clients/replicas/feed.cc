@@ -79,7 +79,8 @@ std::optional<std::string> ReplicationStream::ReadFrom(uint64_t offset) const {
 
 namespace {
 
-// Returns true if a changed hash has expiring fields. Skips other databases: MOVE and COPY create no such fields.
+// Returns true if a changed hash has expiring fields. Skips other databases: MOVE and COPY create
+// no such fields.
 bool LeavesExpiringFields(const keyspace::Db& db, std::span<const commands::ChangedKey> changes) {
   return std::ranges::any_of(changes, [&db](const commands::ChangedKey& change) {
     const keyspace::Object* const object =
@@ -152,8 +153,8 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
       (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
     missed = stream_->ReadFrom(position.offset);
   }
-  // Require a full sync if the missed bytes could overflow the replica's output limit. The replica would otherwise be
-  // closed and resume again forever.
+  // Require a full sync if the missed bytes could overflow the replica's output limit. The replica
+  // would otherwise be closed and resume again forever.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
     ++counts_.partial_syncs_refused;
@@ -270,8 +271,9 @@ ReplicationStats ReplicationFeed::GetStats() {
 
 // --- the applier ---
 
-// Queues an UNLINK after the record's earlier commands, because those may have moved the key. If there are none, the
-// UNLINK is sent as a unit of its own, so that expiry alone does not wrap a command in MULTI/EXEC.
+// Queues an UNLINK after the record's earlier commands, because those may have moved the key. If
+// there are none, the UNLINK is sent as a unit of its own, so that expiry alone does not wrap a
+// command in MULTI/EXEC.
 void ReplicationFeed::NoteExpired(int db, std::string_view key) {
   const std::string_view command[] = {"unlink", key};
   if (noted_.size() != 0) return noted_.Add(db, command);
@@ -308,8 +310,8 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   noted_index_ = index;
   noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
   commands::AddEffects(db, changes, &noted_);
-  // End the stream if the collected commands exceed the replicas' output limit. A script that overwrites one key in a
-  // loop can produce gigabytes.
+  // End the stream if the collected commands exceed the replicas' output limit. A script that
+  // overwrites one key in a loop can produce gigabytes.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (limit == 0 || noted_.bytes() <= limit) return;
   const commands::EffectList dropped = std::exchange(noted_, {});
@@ -373,8 +375,8 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
   rows.Constant("replica_announced", 1);
 }
 
-// Tools subtract a replica's offset from the master's to get its lag. So each Raft follower's offset is shown as
-// `offset` minus the number of log entries by which it lags.
+// Tools subtract a replica's offset from the master's to get its lag. So each Raft follower's
+// offset is shown as `offset` minus the number of log entries by which it lags.
 void AddReplicaStats(const commands::ClusterState& cluster,
                      std::span<const commands::ClientInfo> clients, uint64_t offset,
                      const metrics::Rows& rows) {

@@ -1,9 +1,10 @@
 // Translates the writes that this node applies into Redis commands, for clients that replicate from
 // it: a redis-server, redis-cli --replica, or a tool that follows changes.
 //
-// A new replica first gets an RDB file made from a checkpoint (clients/replicas/data_file.h), and then
-// every later change. It joins the feed before that checkpoint begins. The feed buffers its changes until the file is ready, and then drops those that the file already contains. A replica that
-// reconnects resumes at its offset if the backlog still has the bytes that it missed.
+// A new replica first gets an RDB file made from a checkpoint (clients/replicas/data_file.h), and
+// then every later change. It joins the feed before that checkpoint begins. The feed buffers its
+// changes until the file is ready, and then drops those that the file already contains. A replica
+// that reconnects resumes at its offset if the backlog still has the bytes that it missed.
 #pragma once
 
 #include <atomic>
@@ -60,8 +61,9 @@ struct ReplicationStats {
   uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
 };
 
-// Adds the fields of INFO replication. The leader is the master, and the other nodes and the clients
-// in `replicas` are its replicas. Offsets are indexes of the Raft log, unless this node has a stream.
+// Adds the fields of INFO replication. The leader is the master, and the other nodes and the
+// clients in `replicas` are its replicas. Offsets are indexes of the Raft log, unless this node has
+// a stream.
 void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
                          std::span<const commands::ClientInfo> replicas, const metrics::Rows& rows);
 
@@ -143,8 +145,8 @@ class ReplicationFeed {
   bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
               const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
-  // Forwards a Pub/Sub message to the replicas. After this method, and after any other below that sends to replicas,
-  // call PushQueue::Wake.
+  // Forwards a Pub/Sub message to the replicas. After this method, and after any other below that
+  // sends to replicas, call PushQueue::Wake.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
   // Pings the replicas, which treat a silent connection as dead, and ends a stream that has had no
   // replica for the backlog's time to live. Call this once a second.
@@ -163,16 +165,18 @@ class ReplicationFeed {
   // --- the applier ---
   // Returns true if there is a stream, so applied writes must be reported.
   bool any() const { return any_.load(std::memory_order_relaxed); }
-  // Collects the effects of the command just applied (`db.access().cause`), for EndRecord to send. The caller must
-  // still hold the command's keyspace locks.
+  // Collects the effects of the command just applied (`db.access().cause`), for EndRecord to send.
+  // The caller must still hold the command's keyspace locks.
   void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)
       KIWI_EXCLUDES(mu_);
   void NoteExpired(int db, std::string_view key);
   void NoteExpiredFields(int db, std::string_view key, const keyspace::ExpiredFields& fields);
-  // Sends the commands collected by the Note methods as one ReplicatedUnit. Call it after each record of a log entry.
+  // Sends the commands collected by the Note methods as one ReplicatedUnit. Call it after each
+  // record of a log entry.
   void EndRecord() KIWI_EXCLUDES(mu_);
-  // Call it after each log entry. Drops commands that were collected but not sent, because the stream began or ended in
-  // the middle of their record. No replica misses them: the RDB file of a later replica contains the whole entry.
+  // Call it after each log entry. Drops commands that were collected but not sent, because the
+  // stream began or ended in the middle of their record. No replica misses them: the RDB file of a
+  // later replica contains the whole entry.
   void EndEntry();
   // Ends the stream, because all data were replaced. Replicas then need a full sync.
   void CloseAll() KIWI_EXCLUDES(mu_);
@@ -225,8 +229,8 @@ class ReplicationFeed {
 
 // --- one client ---
 
-// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: only the thread that runs the client's
-// commands may use it, or the client's net loop while none is running.
+// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: only the thread that
+// runs the client's commands may use it, or the client's net loop while none is running.
 class ReplicaClient {
  public:
   // The arguments must outlive this object.
@@ -250,14 +254,15 @@ class ReplicaClient {
     Begin();
     feed_.Add(pushes_.Open(), options_);
   }
-  // Starts the stream after the data as of log entry `index`, and returns its position. Returns nullopt if too much
-  // has changed since Follow.
+  // Starts the stream after the data as of log entry `index`, and returns its position. Returns
+  // nullopt if too much has changed since Follow.
   std::optional<StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }
-  // Makes the client a replica that continues at `position`. Returns false if the backlog lacks that position.
+  // Makes the client a replica that continues at `position`. Returns false if the backlog lacks
+  // that position.
   bool Resume(const StreamPosition& position) {
     Begin();
     const bool resumed = feed_.Resume(pushes_.Open(), position, options_);

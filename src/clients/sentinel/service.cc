@@ -32,8 +32,8 @@ constexpr size_t kBacklogBytes = 64 << 10;
 // The session closes a subscriber that leaves this many bytes unread.
 constexpr size_t kUnsentBytesMax = 4 * kBacklogBytes;
 
-// Returns the error for a command that the Sentinel port does not offer. For a command such as CONFIG, the subcommand
-// is left out, so that the error does not recommend CONFIG HELP.
+// Returns the error for a command that the Sentinel port does not offer. For a command such as
+// CONFIG, the subcommand is left out, so that the error does not recommend CONFIG HELP.
 std::string UnknownError(commands::Args args) {
   const commands::Command* const named = CommandTable::Get().Find(args.first(1));
   const bool hidden_container = named != nullptr && !named->subcommands.empty() &&

@@ -104,11 +104,12 @@ class SentinelSession final : public net::Connection::Handler, private commands:
   Names patterns_;
 };
 
-// Owns the sessions of the Sentinel port. Only the first net loop may call the methods. The service must outlive that
-// loop's connections.
+// Owns the sessions of the Sentinel port. Only the first net loop may call the methods. The service
+// must outlive that loop's connections.
 class SentinelService {
  public:
-  // An empty `password` lets every client in. `describe` must not block. `audit` must outlive the service.
+  // An empty `password` lets every client in. `describe` must not block. `audit` must outlive the
+  // service.
   SentinelService(int port, int tls_port, std::string_view password, acl::AuditLog* audit,
                   std::function<commands::ClusterState()> describe);
 

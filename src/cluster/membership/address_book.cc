@@ -18,7 +18,8 @@ namespace kiwi::membership {
 
 namespace {
 
-// The leader stays connected to a removed node for this long, so that the node learns of its removal.
+// The leader stays connected to a removed node for this long, so that the node learns of its
+// removal.
 constexpr int64_t kKeepRemovedMs = 2000;
 
 }  // namespace
@@ -165,7 +166,8 @@ void AddressBook::Relay(const raft::Member& record) {
   }
 }
 
-// Drops the reported record of a member that was removed, or whose address an operator has changed since the report.
+// Drops the reported record of a member that was removed, or whose address an operator has changed
+// since the report.
 void AddressBook::DropStaleRecord(const raft::Member& before, const raft::Member* now) {
   std::erase_if(reported_, [&](const raft::Member& record) {
     if (record.id != before.id) return false;
@@ -223,13 +225,14 @@ void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payloa
 }
 
 void RemovalDetector::OnRefused(raft::NodeId by) {
-  // While the known leader accepts this node, a refusing peer must be out of date, so ignore it. Check refused_by_,
-  // because a learner keeps its leader even after that leader has refused it.
+  // While the known leader accepts this node, a refusing peer must be out of date, so ignore it.
+  // Check refused_by_, because a learner keeps its leader even after that leader has refused it.
   if (const raft::NodeId leader = node_->leader(); leader != raft::kNoNode && leader != by) {
     MutexLock lock(mu_);
     if (!refused_by_.contains(leader)) return;
   }
-  // Retire only if most peers refuse, or the own membership agrees: one peer may have been restored from old data.
+  // Retire only if most peers refuse, or the own membership agrees: one peer may have been restored
+  // from old data.
   if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by);
 }
 

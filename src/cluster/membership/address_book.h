@@ -27,7 +27,8 @@ class AddressBook {
   AddressBook(const ClusterOptions* options, raft::Node* node, raft::Transport* transport,
               Clock* clock);
 
-  // Replaces the list of members. A leader notifies the nodes that are no longer in it. A node that was removed itself
+  // Replaces the list of members. A leader notifies the nodes that are no longer in it. A node that
+  // was removed itself
   // (`self_removed`) never tells others that they were removed.
   void SetMembership(const raft::Membership& membership, bool self_removed) KIWI_EXCLUDES(mu_);
   // Disconnects from all members permanently.
@@ -37,7 +38,8 @@ class AddressBook {
 
   // Sends a newly connected peer this node's record, and the records of members that have moved.
   void SendRecords(raft::NodeId peer) KIWI_EXCLUDES(mu_);
-  // Handles a kMemberKind message, in which a peer reports its own raft::Member record or relays another's.
+  // Handles a kMemberKind message, in which a peer reports its own raft::Member record or relays
+  // another's.
   void OnRecord(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Notes that the service stream from `peer` has closed.
   void OnPeerDisconnected(raft::NodeId peer) KIWI_EXCLUDES(mu_);
@@ -92,7 +94,8 @@ class AddressBook {
 // A removed node keeps responding until another member confirms the removal. The change may not be
 // durable on the others yet, and after a restart they would need this node's vote.
 //
-// Thread-safe. No method waits. Only OnMembership() and removed() may be called under the Raft node's locks.
+// Thread-safe. No method waits. Only OnMembership() and removed() may be called under the Raft
+// node's locks.
 class RemovalDetector {
  public:
   // All pointers must outlive the object.
@@ -100,7 +103,8 @@ class RemovalDetector {
 
   // Checks whether this node's new membership still includes it.
   void OnMembership(const raft::Membership& membership);
-  // Handles a kRemovedKind message, in which a peer sends a membership that no longer includes this node.
+  // Handles a kRemovedKind message, in which a peer sends a membership that no longer includes this
+  // node.
   void OnRemovalNotice(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Notes that a peer has refused this node's connection. A node that was removed while it was down
   // learns of it this way.

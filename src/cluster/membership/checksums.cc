@@ -42,8 +42,9 @@ std::map<uint64_t, size_t> ChecksumJudge::CountVotes(const ChecksumSample& own,
   return votes;
 }
 
-// Searches backwards for the newest sample on which a majority agrees, and returns kDiverged if this node differs from
-// it. Differences in later samples, which have no majority, can only give kDisputed.
+// Searches backwards for the newest sample on which a majority agrees, and returns kDiverged if
+// this node differs from it. Differences in later samples, which have no majority, can only give
+// kDisputed.
 ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& own,
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {
@@ -72,7 +73,8 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
 bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) const {
   return std::ranges::any_of(reports_, [&](const auto& known) {
     const ChecksumSample& theirs = known.second.report.samples.back();
-    // Require that both nodes have passed the later start index: a node that has not may still restart there itself.
+    // Require that both nodes have passed the later start index: a node that has not may still
+    // restart there itself.
     return IsWitness(known.first, now_ms) && theirs.since != latest.since &&
            std::max(theirs.since, latest.since) <= std::min(theirs.index, latest.index);
   });

@@ -27,7 +27,8 @@ struct ChecksumReport {
   static auto Fields(auto& r) { return std::tie(r.diverged, r.samples); }
 };
 
-// Compares this node's checksums with the other members' reports. Does no I/O, reads no clock, and is not thread-safe.
+// Compares this node's checksums with the other members' reports. Does no I/O, reads no clock, and
+// is not thread-safe.
 class ChecksumJudge {
  public:
   // A silent member's report is ignored after this time.
@@ -52,9 +53,11 @@ class ChecksumJudge {
   // Compares this node's samples, oldest first, with the reports. Call several times a second.
   Verdict Judge(const std::vector<keyspace::ChecksumSample>& own,
                 const std::vector<raft::NodeId>& voters, int64_t now_ms);
-  // Returns true if a member's checksum starts at another log index than `latest`, so the two cannot be compared.
+  // Returns true if a member's checksum starts at another log index than `latest`, so the two
+  // cannot be compared.
   bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
-  // Returns true if the member's report takes part in comparisons: it is recent, and the member has not diverged.
+  // Returns true if the member's report takes part in comparisons: it is recent, and the member has
+  // not diverged.
   bool IsWitness(raft::NodeId member, int64_t now_ms) const;
 
  private:
@@ -63,7 +66,8 @@ class ChecksumJudge {
     int64_t at_ms = 0;
   };
 
-  // Returns, for each checksum value, the number of voters that report it at the log index of `own`.
+  // Returns, for each checksum value, the number of voters that report it at the log index of
+  // `own`.
   std::map<uint64_t, size_t> CountVotes(const keyspace::ChecksumSample& own,
                                         const std::vector<raft::NodeId>& voters,
                                         int64_t now_ms) const;

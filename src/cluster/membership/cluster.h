@@ -32,7 +32,8 @@ struct PeerLag {
 // Thread-safe. All times come from one monotonic clock.
 class LagTimes {
  public:
-  // Records the log's length. Call a few times per second, also on followers, because they may become the leader.
+  // Records the log's length. Call a few times per second, also on followers, because they may
+  // become the leader.
   void AddSample(int64_t now_ms, raft::LogIndex last_index) KIWI_EXCLUDES(mu_);
   // Returns the lag of a peer of this leader. `heard_ms` is the last contact with the peer, or -1.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms, raft::LogIndex last_index,
@@ -54,8 +55,8 @@ class LagTimes {
 
 class Cluster {
  public:
-  // Registers the PeerRouter with the node. `health` and `pubsub` must exist from Start until Stop, and the other
-  // pointers must outlive the object.
+  // Registers the PeerRouter with the node. `health` and `pubsub` must exist from Start until Stop,
+  // and the other pointers must outlive the object.
   Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
           raft::StateMachine* machine, HealthCheck* health, pubsub::Pubsub* pubsub, Clock* clock);
   ~Cluster();  // Calls Stop.
@@ -66,8 +67,8 @@ class Cluster {
   void Interrupt() { stopping_ = true; }
   // Stops all threads. Call before the node's Stop.
   void Stop();
-  // Drops removed peers and samples lag. A leader also makes automatic membership changes. Call a few times per second,
-  // on one thread.
+  // Drops removed peers and samples lag. A leader also makes automatic membership changes. Call a
+  // few times per second, on one thread.
   void Maintain();
   // Returns how far a peer in NodeStatus::peers lags behind. Thread-safe.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;

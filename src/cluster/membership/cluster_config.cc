@@ -18,8 +18,8 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
-// Records the feature level of this build for a node without peers. Members of a larger cluster announce theirs
-// (cluster/membership/address_book.h).
+// Records the feature level of this build for a node without peers. Members of a larger cluster
+// announce theirs (cluster/membership/address_book.h).
 void RecordFeatureLevel(raft::Node& node) {
   std::optional<raft::Member> own = node.FindMember(node.id());
   if (!own || own->feature_level == node.options().feature_level) return;
@@ -49,7 +49,8 @@ bool IsOnlyMember(request::Engine& engine) {
 // Changes the `named` settings through the log, all or none. Blocks until the change is applied.
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
                       FunctionRef<bool(const Setting&)> named) {
-  // Log unchanged values too: this node's copy may be out of date, or other shards may lack the value.
+  // Log unchanged values too: this node's copy may be out of date, or other shards may lack the
+  // value.
   std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
     if (!named(setting)) continue;
@@ -125,7 +126,8 @@ Status ClusterConfig::PresumeNewestUsers() {
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // A sole voter needs no scan of the log: it applies all entries before serving, unless it is stuck at a record.
+  // A sole voter needs no scan of the log: it applies all entries before serving, unless it is
+  // stuck at a record.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.poison_skip_index > engine_.loaded_index() || last_run.failures != 0) {
@@ -145,7 +147,8 @@ void ClusterConfig::ApplyIfAlone() {
     users_.NoteCaughtUp();
   }
   if (!alone || engine_.keyspace().slots().sharded()) {
-    // Enforce the configured default user until the cluster has one, or this node would let everybody do everything.
+    // Enforce the configured default user until the cluster has one, or this node would let
+    // everybody do everything.
     configured_users_.HoldDefault();
     return;
   }

@@ -1,16 +1,18 @@
-// Brings the replicated part of this node's configuration into the log: the settings (keyspace/settings.h) and the ACL
-// users.
+// Brings the replicated part of this node's configuration into the log: the settings
+// (keyspace/settings.h) and the ACL users.
 //
-// A node without peers applies its configuration at every start. A new cluster takes the configuration of its first
-// leader. From then on only commands change the cluster's settings and users, and a node whose configuration differs
-// logs a warning. Applying the files instead would revive a revoked user whenever a member starts with an old file. The
-// only node of a shard counts as having peers.
+// A node without peers applies its configuration at every start. A new cluster takes the
+// configuration of its first leader. From then on only commands change the cluster's settings and
+// users, and a node whose configuration differs logs a warning. Applying the files instead would
+// revive a revoked user whenever a member starts with an old file. The only node of a shard counts
+// as having peers.
 //
-// If a cluster starts empty with several nodes, its first leader's first entry holds the settings and users, so no
-// request runs under the defaults. Any other new cluster has settings from the start, but may lack users.
+// If a cluster starts empty with several nodes, its first leader's first entry holds the settings
+// and users, so no request runs under the defaults. Any other new cluster has settings from the
+// start, but may lack users.
 //
-// To compare, a node first passes a read barrier, so that it has all acknowledged changes. If the cluster has no users
-// yet, the leader proposes its own, and every node passes the barrier again.
+// To compare, a node first passes a read barrier, so that it has all acknowledged changes. If the
+// cluster has no users yet, the leader proposes its own, and every node passes the barrier again.
 #pragma once
 
 #include <atomic>
@@ -40,12 +42,14 @@ class ClusterConfig final : private raft::ReadWaiter {
 
   // Makes CONFIG show the cluster's settings and users, and change them through the log.
   void Bind(config::Config* config);
-  // Gives the engine the first commands of a new cluster, and chooses the users that authenticate clients until the
-  // node has caught up. Call it before the node starts.
+  // Gives the engine the first commands of a new cluster, and chooses the users that authenticate
+  // clients until the node has caught up. Call it before the node starts.
   Status Prepare();
-  // Applies the configuration if this node has no peers. Call it after the node starts, before it serves. May block.
+  // Applies the configuration if this node has no peers. Call it after the node starts, before it
+  // serves. May block.
   void ApplyIfAlone();
-  // Continues comparing this node's configuration with the cluster's. Call it a few times a second. Never blocks.
+  // Continues comparing this node's configuration with the cluster's. Call it a few times a second.
+  // Never blocks.
   void Maintain();
 
  private:
@@ -59,7 +63,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   void ReadRefused() override { step_ = Step::kAsk; }
 
   std::vector<std::string> FirstUsersCommand() const;
-  // Presumes the newest users in the log, or else the configured ones. A node under repair keeps its previous users.
+  // Presumes the newest users in the log, or else the configured ones. A node under repair keeps
+  // its previous users.
   Status PresumeNewestUsers();
   void ApplySettings();
   void ApplyUsers();
@@ -76,8 +81,9 @@ class ClusterConfig final : private raft::ReadWaiter {
   std::atomic<Step> step_{Step::kAsk};
 };
 
-// Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a transaction can
-// contain it. Returns nothing for other calls, and for `databases`, on which the transaction's other commands depend.
+// Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a
+// transaction can contain it. Returns nothing for other calls, and for `databases`, on which the
+// transaction's other commands depend.
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args);
 
 }  // namespace kiwi::membership

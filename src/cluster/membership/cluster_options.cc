@@ -29,7 +29,8 @@ Status RefuseItem(std::string_view what, std::string_view why) {
   return {StatusCode::kConfig, fmt::format("\"{}\" {}", what, why)};
 }
 
-// Parses host:port, and refuses wildcard hosts. Errors quote `whole`, the list item of which `text` is the end.
+// Parses host:port, and refuses wildcard hosts. Errors quote `whole`, the list item of which `text`
+// is the end.
 Result<Address> ParseReachable(std::string_view text, std::string_view whole) {
   Result<Address> address = ParseAddress(text);
   if (!address.ok()) return RefuseItem(whole, "is not host:port with a port from 1 to 65535");
@@ -71,7 +72,8 @@ Result<std::vector<Item>> ParseList(std::string_view text,
   return items;
 }
 
-// Returns why these members cannot bootstrap a cluster that includes node `self`, or an empty string.
+// Returns why these members cannot bootstrap a cluster that includes node `self`, or an empty
+// string.
 std::string FindMembersError(const std::vector<raft::PeerAddress>& members, uint64_t self) {
   if (members.empty()) return {};
   for (size_t i = 0; i < members.size(); ++i) {
@@ -185,8 +187,8 @@ std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
                   "a port from 1 to 65535", kJoin};
 }
 
-// Demands a long raft.secret if other machines can reach the Raft port. One recorded handshake lets an attacker guess a
-// short secret offline, and then act as a node.
+// Demands a long raft.secret if other machines can reach the Raft port. One recorded handshake lets
+// an attacker guess a short secret offline, and then act as a node.
 std::optional<Conflict> FindSecretConflict(const MemberOptions& o) {
   constexpr size_t kSecretBytesMin = 32;
   if (o.port == 0 || o.insecure || IsLoopbackAddress(o.bind)) return std::nullopt;
@@ -232,8 +234,8 @@ bool IsLocalAddress(const net::SocketAddress& address) {
   return bound;
 }
 
-// Returns true if a listener on `bind`, a word of the options bind or raft.bind, accepts connections
-// to the numeric address `host`.
+// Returns true if a listener on `bind`, a word of the options bind or raft.bind, accepts
+// connections to the numeric address `host`.
 bool AcceptsAt(std::string bind, const std::string& host) {
   if (bind.starts_with('-')) bind.erase(0, 1);
   const std::optional<net::SocketAddress> wanted = net::ParseSocketAddress(host, 0);
@@ -505,7 +507,8 @@ void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster) {
   std::vector<raft::PeerAddress> known = cluster->addresses;
   const raft::Member* record = stored.Find(self.id);
   if (record != nullptr) known.push_back({self.id, record->raft_host, record->raft_port});
-  // Use only a name with this node's port: one with another port belongs to a proxy, or to an earlier configuration.
+  // Use only a name with this node's port: one with another port belongs to a proxy, or to an
+  // earlier configuration.
   const auto named = std::ranges::find_if(known, [&self](const raft::PeerAddress& address) {
     return address.id == self.id && address.port == self.raft_port &&
            !IsNumericAddress(address.host);

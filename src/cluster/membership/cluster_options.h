@@ -56,19 +56,21 @@ struct MemberOptions {
 };
 
 config::Rows MemberRows(MemberOptions& o);
-// Returns the first conflict among the options. The other functions that take MemberOptions require that there is none.
+// Returns the first conflict among the options. The other functions that take MemberOptions require
+// that there is none.
 std::optional<config::Conflict> FindConflict(const MemberOptions& o);
 
 // Parses a list like "1@host:port,2@[::1]:port". Returns kConfig, naming the malformed item.
 Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 
-// Returns the member record that this node announces. `port` and `tls_port` are its ports for clients. The id comes
-// from the configuration, not from the data directory.
+// Returns the member record that this node announces. `port` and `tls_port` are its ports for
+// clients. The id comes from the configuration, not from the data directory.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
-// Returns the nodes that an uninitialized node asks to admit it. The hosts of a NodeSet are left out: they change at
-// run time.
+// Returns the nodes that an uninitialized node asks to admit it. The hosts of a NodeSet are left
+// out: they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
-// Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is another node's.
+// Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is
+// another node's.
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
 
 struct NodeSetOptions {
@@ -77,7 +79,8 @@ struct NodeSetOptions {
   size_t size = 0;  // at start
 };
 
-// Reads the number of nodes from raft.size-file. Returns kConfig unless it is from 3 to identity::kMembersMax.
+// Reads the number of nodes from raft.size-file. Returns kConfig unless it is from 3 to
+// identity::kMembersMax.
 Result<size_t> ReadNodeSetSize(const std::string& path);
 
 // A cluster whose nodes share one configuration and differ only by the number in their host names,
@@ -109,7 +112,8 @@ struct ClusterOptions {
   raft::SnapshotTransferOptions transfer;
   // Configured addresses (raft.initial-members), tried in turn with the recorded ones.
   std::vector<raft::PeerAddress> addresses;
-  // The newest membership known at the start (Engine::remembered_membership). It may be newer than the log's.
+  // The newest membership known at the start (Engine::remembered_membership). It may be newer than
+  // the log's.
   raft::Membership remembered;
   NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
@@ -118,12 +122,14 @@ struct ClusterOptions {
 // Builds the options of class Cluster from the configuration. Fails if raft.size-file is unusable.
 Result<ClusterOptions> MakeClusterOptions(const MemberOptions& o, const raft::Member& self);
 
-// Makes the node announce the host name under which its cluster knows it, because a name stays valid when the machine
-// gets another address. The name comes from raft.initial-members or from the stored membership.
+// Makes the node announce the host name under which its cluster knows it, because a name stays
+// valid when the machine gets another address. The name comes from raft.initial-members or from the
+// stored membership.
 void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster);
 
-// Logs a warning for each announced host at which this node does not listen. `client_binds` is the option bind. Does
-// not wait for lookups, so warnings may follow for as long as the resolver exists.
+// Logs a warning for each announced host at which this node does not listen. `client_binds` is the
+// option bind. Does not wait for lookups, so warnings may follow for as long as the resolver
+// exists.
 void WarnIfNotListening(const ClusterOptions& cluster, const std::vector<std::string>& client_binds,
                         net::Resolver* resolver);
 

@@ -21,8 +21,9 @@
 
 namespace kiwi::membership {
 
-// Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and enforces
-// min-replicas-to-write. It also hands over the leadership of a shard that this node cannot serve.
+// Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and
+// enforces min-replicas-to-write. It also hands over the leadership of a shard that this node
+// cannot serve.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
 // SetMinReplicas.
@@ -35,10 +36,11 @@ class ClusterWatch {
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
-  // Refuses clients until a restart, because this node belongs to a shard but lacks cluster-enabled. Thread-safe.
+  // Refuses clients until a restart, because this node belongs to a shard but lacks
+  // cluster-enabled. Thread-safe.
   void RefuseAsShard() const;
-  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is fenced from its
-  // cluster, also fails the requests that wait for the cluster.
+  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is
+  // fenced from its cluster, also fails the requests that wait for the cluster.
   void UpdateGate();
   // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
   // have started.
@@ -46,7 +48,8 @@ class ClusterWatch {
 
  private:
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
-  // Hands over the leadership, because a shard's node without cluster-enabled can vote but cannot serve clients.
+  // Hands over the leadership, because a shard's node without cluster-enabled can vote but cannot
+  // serve clients.
   void HandOverShard();
   // Publishes +switch-master to this node's clients only, because every node does so for its own.
   void AnnounceLeader(const LeaderChange& change);
@@ -59,7 +62,8 @@ class ClusterWatch {
   replicas::ReplicationFeed* const feed_;
   IdentityService* const identity_;
   const LocalNode own_;
-  // Held while CountReplicas runs, so that its result for an old minimum cannot overwrite that for a newer one.
+  // Held while CountReplicas runs, so that its result for an old minimum cannot overwrite that for
+  // a newer one.
   Mutex replicas_mu_;
   int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
   // Only HandOverShard uses these two fields. The time is monotonic.
@@ -69,9 +73,10 @@ class ClusterWatch {
 
 // Disconnects passive clients when this node has lost contact with its cluster.
 //
-// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. On an isolated node
-// they would miss messages and jobs, and serve stale caches forever. Once disconnected, they drop their caches and look
-// for another node. This class also tells the circuit breaker whenever there is no leader.
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. On
+// an isolated node they would miss messages and jobs, and serve stale caches forever. Once
+// disconnected, they drop their caches and look for another node. This class also tells the circuit
+// breaker whenever there is no leader.
 //
 // The class is not thread-safe.
 class IsolationWatch {

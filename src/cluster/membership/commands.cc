@@ -1,4 +1,5 @@
-// RAFT.STATUS, the commands that change the members or the leader, and their counterparts from Redis.
+// RAFT.STATUS, the commands that change the members or the leader, and their counterparts from
+// Redis.
 
 #include <string>
 #include <vector>

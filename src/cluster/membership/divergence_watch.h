@@ -1,5 +1,6 @@
 // Compares this node's checksum of writes with those of the other members, and acts on a difference
-// (docs/guides/divergence.md). On the leader, it also writes the checksum to the Raft log (`_check`).
+// (docs/guides/divergence.md). On the leader, it also writes the checksum to the Raft log
+// (`_check`).
 #pragma once
 
 #include <atomic>
@@ -27,12 +28,14 @@ class DivergenceWatch {
   DivergenceWatch(const LocalNode& own, request::Admission* admission,
                   connection::ClientRegistry* clients, scheduler::PriorityChannel* channel);
 
-  // Exchanges checksums with the other members, and acts on a difference. Call it before the first client is served,
-  // and then several times a second, from one thread at a time.
+  // Exchanges checksums with the other members, and acts on a difference. Call it before the first
+  // client is served, and then several times a second, from one thread at a time.
   void Tick() KIWI_EXCLUDES(mu_);
-  // Begins to replace this node's data with a snapshot of the leader. Returns kInvalidArgument if nothing has diverged.
+  // Begins to replace this node's data with a snapshot of the leader. Returns kInvalidArgument if
+  // nothing has diverged.
   Status Repair() KIWI_EXCLUDES(mu_);
-  // Keeps this node's data, and restarts the checksum on all nodes. Returns kInvalidArgument if nothing has diverged.
+  // Keeps this node's data, and restarts the checksum on all nodes. Returns kInvalidArgument if
+  // nothing has diverged.
   Status Accept() KIWI_EXCLUDES(mu_);
 
   // With an interval of 0, this node writes no checksums to the log when it leads.
@@ -50,9 +53,11 @@ class DivergenceWatch {
   void Enter(const Verdict& verdict, bool alone) KIWI_REQUIRES(mu_);
   void UpdateTrust(int64_t now_ms) KIWI_REQUIRES(mu_);
   void HandOver(const std::vector<raft::NodeId>& voters, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Returns the `_check` or `_check-restart` command that the leader must log now, or an empty list.
+  // Returns the `_check` or `_check-restart` command that the leader must log now, or an empty
+  // list.
   std::vector<std::string> DueCommand(const History& history, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Stores on disk that this node has diverged, and keeps a checkpoint of its data as evidence. Runs on a worker.
+  // Stores on disk that this node has diverged, and keeps a checkpoint of its data as evidence.
+  // Runs on a worker.
   void Persist(scheduler::UniqueTask& task);
 
   const LocalNode own_;

@@ -23,7 +23,8 @@ constexpr int64_t kStuckApplyMs = 10'000;  // A script may legitimately run for 
 
 }  // namespace
 
-// A linearizable read that records its success in ProbeResults. It deletes itself when it is answered.
+// A linearizable read that records its success in ProbeResults. It deletes itself when it is
+// answered.
 class HealthCheck::ReadProbe final : public raft::ReadWaiter {
  public:
   static void Start(raft::Node& node, std::shared_ptr<ProbeResults> results, int64_t now_ns) {
@@ -55,7 +56,8 @@ std::string HealthCheck::FindLocalFault() const {
            "elect a leader that repairs it";
   }
   if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
-  // Low disk space alone is no fault: the node must stay in service, so that clients can delete keys.
+  // Low disk space alone is no fault: the node must stay in service, so that clients can delete
+  // keys.
   if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
   if (const int64_t age_ns = node.log_writer().sync_age_ns(); age_ns > kStuckSyncNs) {
     return "the disk of the Raft log has not finished a write for " +
@@ -76,7 +78,8 @@ void HealthCheck::ObserveCommits(const raft::NodeStatus& status) {
     stalled_since_ns_ = local_.clock->MonotonicNs();
 }
 
-// Describes a stalled commit, or returns "". This catches followers that answer heartbeats but cannot store entries.
+// Describes a stalled commit, or returns "". This catches followers that answer heartbeats but
+// cannot store entries.
 std::string HealthCheck::FindStuckCommit() const {
   const raft::LogIndex commit_index = local_.node().GetStatus().commit_index;
   const int64_t now_ns = local_.clock->MonotonicNs();
@@ -116,7 +119,8 @@ std::string HealthCheck::FindFault() {
   return "the leader, " + Named(leader) + ", cannot accept writes: " + results.write_fault;
 }
 
-// Returns true for a voter, or for a learner that will stay one because the cluster has enough voters.
+// Returns true for a voter, or for a learner that will stay one because the cluster has enough
+// voters.
 bool HealthCheck::HasFinalRole() const {
   raft::Node& node = local_.node();
   if (node.driver().log_maybe_truncated()) return false;

@@ -21,8 +21,8 @@ using identity::NodeView;
 using identity::State;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// An uninitialized node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers
-// such a caller for kCallerNs, which is longer than a restart takes.
+// An uninitialized node waits kListenNs for calls from an existing cluster before it bootstraps a
+// new one. It remembers such a caller for kCallerNs, which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTokenNs = 3000 * kNsPerMs;
@@ -41,7 +41,8 @@ Result<std::string> AsReply(const Status& status) {
   return status;
 }
 
-// Returns the request's name in the audit log, or "" if it is not audited: routine requests and later file pieces.
+// Returns the request's name in the audit log, or "" if it is not audited: routine requests and
+// later file pieces.
 std::string_view AuditedName(const identity::Request& request) {
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return read->offset == 0 ? "read-data" : "";
@@ -63,14 +64,15 @@ std::string ClientAddresses(const NodeView& node) {
   return addresses;
 }
 
-// Returns true for a removed node of a NodeSet. Such a node asks to join again, because its pod comes back
-// with its old volume if the set shrinks and then grows.
+// Returns true for a removed node of a NodeSet. Such a node asks to join again, because its pod
+// comes back with its old volume if the set shrinks and then grows.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
   return self.removed && local.cluster->set().enabled();
 }
 
-// Returns the member at the address of a node that asks to join, or null. A node that has lost its data may
-// have forgotten its host name, and then asks with its numeric address. The DNS lookups block.
+// Returns the member at the address of a node that asks to join, or null. A node that has lost its
+// data may have forgotten its host name, and then asks with its numeric address. The DNS lookups
+// block.
 const raft::Member* FindAsker(const raft::Membership& membership, const NodeView& node) {
   for (const Address& address : {AddressOf(node.self), node.peers.listed_as}) {
     const raft::Member* const known = identity::FindMember(membership, address);
@@ -174,8 +176,8 @@ void IdentityService::Maintain() {
   UpdateGate(self);
   if (!remote_ || restarting_) return;
   if (!self.uninitialized() && !AsksAgain(local_, self)) return Greet(self);
-  // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block the admin thread,
-  // which also stores each piece of the file.
+  // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block
+  // the admin thread, which also stores each piece of the file.
   if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
   const bool posted = local_.cluster->admin().Post([this] {
     if (!restarting_) (void)Enter(OwnView());
@@ -200,8 +202,8 @@ void IdentityService::Greet(const NodeView& self) {
   }
 }
 
-// Reacts to another node's description of itself. Runs on the transport's thread, so disk work is posted to the admin
-// thread. If that thread's queue is full, the next Hello retries.
+// Reacts to another node's description of itself. Runs on the transport's thread, so disk work is
+// posted to the admin thread. If that thread's queue is full, the next Hello retries.
 void IdentityService::Meet(const NodeView& other) {
   const NodeView self = OwnView();
   if (identity::OfferedRecord(self, other) != nullptr) {
@@ -221,7 +223,8 @@ void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
   if (!request) {
     return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
   }
-  // Answer Hello on this thread, because two nodes' admin threads may each be waiting for the other's answer.
+  // Answer Hello on this thread, because two nodes' admin threads may each be waiting for the
+  // other's answer.
   if (std::holds_alternative<identity::Hello>(*request))
     return reply(EncodeIdentityReply(Serve(*request)));
   const bool posted = local_.cluster->admin().Post(
@@ -247,7 +250,8 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // Start accepting clients before replying: a caller that sees data in this view reports that the node serves.
+    // Start accepting clients before replying: a caller that sees data in this view reports that
+    // the node serves.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->identity().token;
@@ -308,7 +312,8 @@ Status IdentityService::TakeRecordOf(const Address& initial_member) {
   return {StatusCode::kBusy, initial_member.ToString() + " no longer offers its bootstrap record"};
 }
 
-// Asks the leader to admit this node. That changes the membership, so first check that this node could restart.
+// Asks the leader to admit this node. That changes the membership, so first check that this node
+// could restart.
 Status IdentityService::AskForToken(NodeView self, const Address& leader) {
   MutexLock lock(ask_mu_);
   if (restarting_) return Restarting();
@@ -329,7 +334,8 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
   }
   KIWI_ASSIGN_OR_RETURN(const JoinToken record,
                         identity::PlanBootstrap(initial_members, 0, 1, kEntropy));
-  // Only an operator may bootstrap a clone: clients of the original cluster may still be redirected to these addresses.
+  // Only an operator may bootstrap a clone: clients of the original cluster may still be redirected
+  // to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
     return Invalid("with cluster-enabled yes, a clone is not bootstrapped automatically");
   KIWI_LOG(kInfo, "bootstrapping a cluster cluster={} members={}", record.membership.cluster_id,
@@ -385,12 +391,13 @@ Status IdentityService::Take(const JoinToken& token) {
   const datadir::Identity stored = local_.engine->identity();
   if (restarting_) return stored.token == token ? Status() : Restarting();
   if (identity::HasTaken(self, token)) return {};
-  // The join token makes this node a member only at its next start, so check it against that start's configuration.
+  // The join token makes this node a member only at its next start, so check it against that
+  // start's configuration.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckToken(self, token));
-  // Reload the encryption keys: rotations do not reach an uninitialized node, so the key that it read at start may be
-  // retired.
+  // Reload the encryption keys: rotations do not reach an uninitialized node, so the key that it
+  // read at start may be retired.
   if (self.uninitialized()) local_.engine->keys().Replace(*start.keys);
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), token);
   if (next.keeps_log() && !local_.engine->log_on_disk())
@@ -464,7 +471,8 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(token);
 }
 
-// Adds the node that `token` admits to the cluster as a learner, and puts the committed membership into `token`.
+// Adds the node that `token` admits to the cluster as a learner, and puts the committed membership
+// into `token`.
 Status IdentityService::Commit(JoinToken& token) {
   const raft::Member member = *token.membership.Find(token.reservations.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
@@ -489,7 +497,8 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   const raft::Member* const known = membership.Find(id);
   if (known == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   if (address.port == 0) address = AddressOf(*known);
-  // Wait up to kRestartNs for an answer, because the node may be restarting after it has asked to join by itself.
+  // Wait up to kRestartNs for an answer, because the node may be restarting after it has asked to
+  // join by itself.
   const int64_t deadline_ns = local_.clock->MonotonicNs() + kRestartNs;
   std::optional<NodeView> node;
   while (true) {
@@ -508,7 +517,8 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(token));
   const Status taken = Call(address, identity::Adopt{token}).status();
-  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another disk id.
+  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another
+  // disk id.
   const raft::Membership now = local_.node().membership();
   const raft::Member* const reserved = now.Find(id);
   const bool asked = reserved != nullptr && reserved->disk_id != token.membership.Find(id)->disk_id;

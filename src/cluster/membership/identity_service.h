@@ -1,6 +1,7 @@
-// Carries out the rules of src/raft/identity on a running node. It serves the requests of raft/identity/protocol.h,
-// sends Hello to disconnected members, lets an uninitialized node join or bootstrap, and refuses clients while this
-// node's data may not be served (for example, while its disk is uninitialized or fenced).
+// Carries out the rules of src/raft/identity on a running node. It serves the requests of
+// raft/identity/protocol.h, sends Hello to disconnected members, lets an uninitialized node join or
+// bootstrap, and refuses clients while this node's data may not be served (for example, while its
+// disk is uninitialized or fenced).
 #pragma once
 
 #include <atomic>
@@ -30,14 +31,16 @@ struct NextStart {
 // Thread-safe. Every node has one, also without a raft.port.
 class IdentityService final : private raft::Callee, private identity::Nodes {
  public:
-  // `audit` must outlive the object. Create it before the transport starts, and destroy it after that has stopped.
+  // `audit` must outlive the object. Create it before the transport starts, and destroy it after
+  // that has stopped.
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call the four setters before Start. `view` returns NodeView::shard, and must not block. Its argument says whether
-  // the disk is intact.
+  // Call the four setters before Start. `view` returns NodeView::shard, and must not block. Its
+  // argument says whether the disk is intact.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
-  // `read` loads the configuration as a restart would, and fails if the server could not start with it. It may block.
+  // `read` loads the configuration as a restart would, and fails if the server could not start with
+  // it. It may block.
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
@@ -47,16 +50,20 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Returns true while new clients should stay in the listen backlog, because a restart would soon
   // disconnect them. This lasts at most a few seconds.
   bool ExpectsRestart() const;
-  // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one thread. Never waits.
+  // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one
+  // thread. Never waits.
   void Maintain();
 
-  // Records that another shard has called this uninitialized node as a member of `shard`. Never waits.
+  // Records that another shard has called this uninitialized node as a member of `shard`. Never
+  // waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
-  // Returns this node's description of itself, as other nodes and kiwi-ctl get it. Never waits for the disk.
+  // Returns this node's description of itself, as other nodes and kiwi-ctl get it. Never waits for
+  // the disk.
   identity::NodeView View() const;
-  // Returns the interface for calling other nodes. It serves calls to this node's own address directly.
+  // Returns the interface for calling other nodes. It serves calls to this node's own address
+  // directly.
   identity::Nodes& nodes() { return *this; }
 
   // The following methods wait for the disk and for other nodes. They return the errors of the RAFT
@@ -67,8 +74,9 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Status Create(std::vector<Address> others);
   // Makes this uninitialized node a member of the contacts' cluster. Tries for 20 s.
   Status Join(const std::vector<Address>& contacts);
-  // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If no node answers
-  // there, the member becomes a learner without a disk. Port 0 stands for the member's current address.
+  // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If
+  // no node answers there, the member becomes a learner without a disk. Port 0 stands for the
+  // member's current address.
   Status Replace(raft::NodeId id, Address address);
 
  private:
@@ -115,8 +123,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // The disk has an identity::JoinToken, which makes the node a member at its restart.
   std::atomic<bool> restarting_{false};
 
-  // Held from a request for a join token until the token is taken, because a second admission would invalidate the
-  // first.
+  // Held from a request for a join token until the token is taken, because a second admission would
+  // invalidate the first.
   Mutex ask_mu_;
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
   mutable Mutex mu_;

@@ -19,8 +19,8 @@ inline bool SameRaftAddress(const raft::Member& a, const raft::Member& b) {
   return a.raft_host == b.raft_host && a.raft_port == b.raft_port;
 }
 
-// Returns true if `id` was a member and has been removed. A membership from before the node was added
-// lacks it too, but has a lower last_id.
+// Returns true if `id` was a member and has been removed. A membership from before the node was
+// added lacks it too, but has a lower last_id.
 inline bool WasRemoved(const raft::Membership& membership, raft::NodeId id) {
   return membership.Find(id) == nullptr && membership.last_id >= id;
 }

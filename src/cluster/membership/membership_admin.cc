@@ -126,7 +126,8 @@ Status MembershipAdmin::SetAddress(uint64_t id, const Address& raft) {
 }
 
 Result<std::string> MembershipAdmin::Call(std::string_view request) {
-  // A node with a raft.port accepts these requests only on that port, where the caller must prove raft.secret.
+  // A node with a raft.port accepts these requests only on that port, where the caller must prove
+  // raft.secret.
   if (local_.cluster != nullptr) return Invalid("this node takes such requests on its raft.port");
   const std::optional<identity::Request> decoded = Decode<identity::Request>(request);
   if (!decoded) return Invalid("the request is malformed");
@@ -137,8 +138,8 @@ Status MembershipAdmin::SkipPoison(std::string_view position) {
   const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
   if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
   KIWI_RETURN_IF_ERROR(local_.node().poison().SkipPoison(*parsed));
-  // Restart a single node, so that it applies the users and settings of its configuration file. It could not
-  // do so while it was stuck.
+  // Restart a single node, so that it applies the users and settings of its configuration file. It
+  // could not do so while it was stuck.
   if (local_.node().membership().members.size() <= 1) request_restart_();
   return {};
 }

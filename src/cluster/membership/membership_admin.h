@@ -44,8 +44,8 @@ struct ClusterReport {
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0 if no leader is known.
   Address leader_client;
-  // How this node participates: "voter", "learner", "joining" (it lacks the cluster's data), "removed",
-  // "log_diverged" (it has committed entries that the leader lacks), or
+  // How this node participates: "voter", "learner", "joining" (it lacks the cluster's data),
+  // "removed", "log_diverged" (it has committed entries that the leader lacks), or
   // "log_maybe_truncated" (it may have lost acknowledged writes, and stays out of elections).
   std::string part;
   // The reason why this node cannot commit writes, if one is known.
@@ -54,28 +54,35 @@ struct ClusterReport {
   std::vector<SnapshotReport> snapshots;
 };
 
-// The class is thread-safe. The methods that change something may block. They return kNotLeader with the leader's
-// address, kBusy if a retry may succeed, and kUnknownOutcome if the outcome is unknown. Other errors are final.
+// The class is thread-safe. The methods that change something may block. They return kNotLeader
+// with the leader's address, kBusy if a retry may succeed, and kUnknownOutcome if the outcome is
+// unknown. Other errors are final.
 class MembershipAdmin {
  public:
-  // The pointers must outlive the object. `request_restart` asks for a clean restart of the process.
+  // The pointers must outlive the object. `request_restart` asks for a clean restart of the
+  // process.
   MembershipAdmin(const LocalNode& local, const HealthCheck* health, IdentityService* identity,
                   std::function<void()> request_restart);
 
-  // Returns the state of the cluster for RAFT.STATUS. With `tls`, the addresses for clients are those of the TLS ports.
+  // Returns the state of the cluster for RAFT.STATUS. With `tls`, the addresses for clients are
+  // those of the TLS ports.
   ClusterReport Report(bool tls);
-  // Transfers the leadership to `id`, or with 0 to the voter with the longest log. Waits until another node leads.
+  // Transfers the leadership to `id`, or with 0 to the voter with the longest log. Waits until
+  // another node leads.
   Status TransferLeader(uint64_t id);
-  // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node announces its address.
+  // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node
+  // announces its address.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);
-  // `force` allows a change that stalls the cluster for a while, but never one that leaves no reachable majority.
+  // `force` allows a change that stalls the cluster for a while, but never one that leaves no
+  // reachable majority.
   Status PromoteNode(uint64_t id, bool force);
   Status RemoveNode(uint64_t id, bool force);
   // Records the raft address of a member that cannot announce it itself.
   Status SetAddress(uint64_t id, const Address& raft);
   // Serves an encoded identity::Request on a node without a raft port.
   Result<std::string> Call(std::string_view request);
-  // Skips the poison record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
+  // Skips the poison record at `position`, given as INDEX:RECORD, which this leader is unable to
+  // apply.
   Status SkipPoison(std::string_view position);
 
  private:

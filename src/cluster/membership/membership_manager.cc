@@ -21,11 +21,13 @@ using identity::kMembersMax;
 
 // A learner at most this many entries behind the leader can vote without delaying commits.
 constexpr raft::LogIndex kPromoteLag = 1000;
-// A node counts as reachable for this long after its last message. Its transport pings twice a second.
+// A node counts as reachable for this long after its last message. Its transport pings twice a
+// second.
 constexpr int64_t kContactMs = 1500;
 constexpr int64_t kCommitMs = 10'000;
 constexpr int64_t kTransferMs = 5'000;
-// A request waits this long for a pending membership change to end, because the leader also proposes changes itself.
+// A request waits this long for a pending membership change to end, because the leader also
+// proposes changes itself.
 constexpr int64_t kBusyWaitMs = 500;
 // A leader that steps down waits this long for its successor to commit an open change.
 constexpr int64_t kAfterLeadingMs = 1000;
@@ -43,8 +45,8 @@ raft::ConfChange OneStep(raft::ConfChangeType type, const raft::Member& member) 
   return change;
 }
 
-// Returns the record that a node has reported. If it has no TCP port for clients, the client address is taken from
-// `known`, because an operator may have set it.
+// Returns the record that a node has reported. If it has no TCP port for clients, the client
+// address is taken from `known`, because an operator may have set it.
 raft::Member Merged(const raft::Member& known, raft::Member reported) {
   if (reported.ClientPort(false) == 0) {
     reported.client_host = known.client_host;
@@ -53,7 +55,8 @@ raft::Member Merged(const raft::Member& known, raft::Member reported) {
   return reported;
 }
 
-// Returns kNoQuorum without a reachable majority. FORCE does not override this, since the change could not be undone.
+// Returns kNoQuorum without a reachable majority. FORCE does not override this, since the change
+// could not be undone.
 Status CheckMajority(size_t reachable, size_t voters) {
   if (2 * reachable > voters) return {};
   return {StatusCode::kNoQuorum, "only " + std::to_string(reachable) + " of " +
@@ -107,7 +110,8 @@ void MembershipManager::Maintain(const raft::NodeStatus& status) {
   PromoteCaughtUp(status);
 }
 
-// Proposes to store one member record that differs from the membership. The next call repeats an update that fails.
+// Proposes to store one member record that differs from the membership. The next call repeats an
+// update that fails.
 void MembershipManager::UpdateRecords(const raft::Membership& membership) {
   const std::optional<raft::Member> member = NextUpdate(membership);
   if (!member) return;
@@ -126,8 +130,8 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
     if (known == nullptr) continue;
     // Ignore a record from another disk: the leader must first admit that disk as a member.
     if (known->disk_id != record.disk_id) continue;
-    // Skip a node that was downgraded below the cluster's feature level: Raft would refuse its record on every call,
-    // which would block all other updates.
+    // Skip a node that was downgraded below the cluster's feature level: Raft would refuse its
+    // record on every call, which would block all other updates.
     if (!raft::CheckFeatureLevel(membership.FeatureLevel(), record.feature_level).ok()) continue;
     if (const raft::Member merged = Merged(*known, record); merged != *known) return merged;
   }
@@ -146,8 +150,9 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
   }
 }
 
-// Removes a member only if it is both beyond raft.size-file and silent. Neither is enough alone: a silent member may be
-// restarting, and this node's copy of the file may be stale. Removing a silent member cannot cost the majority.
+// Removes a member only if it is both beyond raft.size-file and silent. Neither is enough alone: a
+// silent member may be restarting, and this node's copy of the file may be stale. Removing a silent
+// member cannot cost the majority.
 void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
@@ -173,7 +178,8 @@ Status MembershipManager::PutLearner(raft::Member member) {
   KIWI_RETURN_IF_ERROR(now.Find(member.id) == nullptr ? CheckNewMember(now, member)
                                                       : CheckAddressIsFree(now.members, member));
   KIWI_RETURN_IF_ERROR(CheckMember(member));
-  // Operators give no feature level, so assume the cluster's. That is safe, because an older build is not admitted.
+  // Operators give no feature level, so assume the cluster's. That is safe, because an older build
+  // is not admitted.
   if (member.feature_level == 0) member.feature_level = now.FeatureLevel();
   return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member));
 }
@@ -213,7 +219,8 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
     if (remaining == 0) return Invalid(Named(id) + " is the only voter");
     KIWI_RETURN_IF_ERROR(CheckMajority(ReachableVoters(status, id), remaining));
   }
-  // Hand over first: a leader that removes itself leaves the cluster without a leader until an election timeout ends.
+  // Hand over first: a leader that removes itself leaves the cluster without a leader until an
+  // election timeout ends.
   if (id == options_.self.id) {
     const Status handed = HandOver(raft::kNoNode);
     if (handed.ok()) return NotLeader();
@@ -253,7 +260,8 @@ Status MembershipManager::SetAddress(raft::NodeId id, const Address& address) {
   addresses_->AddRecord(moved);
   KIWI_LOG(kInfo, "an operator has set the address of a member node={} address={}", id,
            address.ToString());
-  // Without a leader, only this node uses the address. That may allow an election, whose winner records the address.
+  // Without a leader, only this node uses the address. That may allow an election, whose winner
+  // records the address.
   return leading ? ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, moved)) : Status();
 }
 
@@ -329,12 +337,14 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   });
   if (proposed.status().code() == StatusCode::kNotLeader) return NotLeader();
   KIWI_RETURN_IF_ERROR(proposed.status());
-  // A node stuck at a record that it cannot apply still applies membership changes, without advancing applied_index.
+  // A node stuck at a record that it cannot apply still applies membership changes, without
+  // advancing applied_index.
   const auto applied = [&] {
     return node_->applied_index() >= proposed->index ||
            (node_->poison().holds() && node_->membership().index >= proposed->index);
   };
-  // Also wait until the change is on this node's disk. Until then, a restart could need the vote of a removed node.
+  // Also wait until the change is on this node's disk. Until then, a restart could need the vote of
+  // a removed node.
   const auto stored = [&] {
     const Result<raft::InitialState> log = log_->GetInitialState();
     return log.ok() && log->membership.index >= proposed->index;

@@ -33,21 +33,25 @@ class MembershipManager {
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, promotes learners that have caught up, and removes stopped members
-  // beyond raft.size-file. Call a few times per second on the leader. Never waits.
+  // Stores the records that members have reported, promotes learners that have caught up, and
+  // removes stopped members beyond raft.size-file. Call a few times per second on the leader. Never
+  // waits.
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader
-  // on a follower, kBusy while another change is in progress, and kUnknownOutcome if the outcome is unknown.
+  // on a follower, kBusy while another change is in progress, and kUnknownOutcome if the outcome is
+  // unknown.
 
-  // Adds a learner that is not bound to a disk yet. An uninitialized node at its address then asks to take this place.
+  // Adds a learner that is not bound to a disk yet. An uninitialized node at its address then asks
+  // to take this place.
   Status AddNode(const raft::Member& member);
-  // Adds a learner, or demotes a member to one, and binds it to the disk that member.disk_id identifies. The
-  // acknowledgements and votes of its old disk no longer count. Maintain promotes it later.
+  // Adds a learner, or demotes a member to one, and binds it to the disk that member.disk_id
+  // identifies. The acknowledgements and votes of its old disk no longer count. Maintain promotes
+  // it later.
   Status PutLearner(raft::Member member);
-  // Prepares to remove or replace member `id`: checks that a majority of the other voters is reachable. If `id` is this
-  // leader, hands over and returns kNotLeader, so that the caller asks the next leader. With `force`, a failed handover
-  // is ignored.
+  // Prepares to remove or replace member `id`: checks that a majority of the other voters is
+  // reachable. If `id` is this leader, hands over and returns kNotLeader, so that the caller asks
+  // the next leader. With `force`, a failed handover is ignored.
   Status PrepareToLose(raft::NodeId id, bool force);
   // Makes a learner a voter, if a majority of the voters would be reachable. Without `force`, the
   // learner must have caught up, and the cluster must need another voter.
@@ -58,7 +62,8 @@ class MembershipManager {
   // address, which may be enough to elect one.
   Status SetAddress(raft::NodeId id, const Address& address);
 
-  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns kUnknownOutcome if no node takes over.
+  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns
+  // kUnknownOutcome if no node takes over.
   Status HandOver(raft::NodeId to);
   // Returns kNotLeader, with the leader's address in the message.
   Status NotLeader() const;

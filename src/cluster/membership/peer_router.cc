@@ -24,8 +24,8 @@ bool IsLeaderOrCandidateMessage(raft::MessageType type) {
 // --- raft::Peers ---
 
 void PeerRouter::Send(raft::Message message) {
-  // A peer with a newer membership may have another log than the member that this node knows by that id.
-  // Send it only responses, so that this node never counts its votes or acknowledgements.
+  // A peer with a newer membership may have another log than the member that this node knows by
+  // that id. Send it only responses, so that this node never counts its votes or acknowledgements.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
   parts_.transport->Send(std::move(message));
 }
@@ -42,15 +42,16 @@ void PeerRouter::AnswerForward(raft::NodeId origin, std::string answer) {
 }
 
 void PeerRouter::MembersChanged(const raft::Membership& changed) {
-  // A new node's first snapshot may have an older membership than the one that admitted it, so use the newer one.
+  // A new node's first snapshot may have an older membership than the one that admitted it, so use
+  // the newer one.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
 void PeerRouter::BroadcastTime(int64_t leader_us) {
-  // Take the peers from the transport, because the caller holds the Raft node's lock. Send errors are ignored: a member
-  // that misses this message gets the next one.
+  // Take the peers from the transport, because the caller holds the Raft node's lock. Send errors
+  // are ignored: a member that misses this message gets the next one.
   for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
     (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
   }
@@ -143,7 +144,8 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.node->proposer().Unblock();
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
-  // Tell a removed peer of its removal: if it was down at the time, it has missed the leader's notice.
+  // Tell a removed peer of its removal: if it was down at the time, it has missed the leader's
+  // notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
     (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }

@@ -21,7 +21,8 @@ int64_t TimeoutMsOf(const identity::Request& request) {
   return whole_file ? kWholeFileMs : kRequestMs;
 }
 
-// Collects the replies for CallEach. Held by shared_ptr, because replies may arrive after CallEach has returned.
+// Collects the replies for CallEach. Held by shared_ptr, because replies may arrive after CallEach
+// has returned.
 struct Replies {
   Mutex mu;
   CondVar changed;

@@ -1,4 +1,5 @@
-// Sends the requests of raft/identity/protocol.h over the raft port. The server and kiwi-ctl both use it.
+// Sends the requests of raft/identity/protocol.h over the raft port. The server and kiwi-ctl both
+// use it.
 #pragma once
 
 #include <atomic>
@@ -21,7 +22,8 @@ class RemoteNodes final : public identity::Nodes {
 
   std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
                                             const identity::Request& request) override;
-  // Sends a request without waiting. `done` is called as by Calls::Call. `peer` is the member at `to`, or kNoNode.
+  // Sends a request without waiting. `done` is called as by Calls::Call. `peer` is the member at
+  // `to`, or kNoNode.
   void Send(const Address& to, raft::NodeId peer, const identity::Request& request,
             std::function<void(Result<std::string>)> done);
 

@@ -38,7 +38,8 @@ std::optional<LeaderChange> Roster::Maintain() {
   const raft::NodeId last = last_leader_.load(std::memory_order_relaxed);
   if (ClientAddress from = AddressOf(last); from.port != 0) last_address_ = std::move(from);
   const ClientAddress to = AddressOf(leader);
-  // Wait until the new leader's client address is known. A new member reports it shortly after it has joined.
+  // Wait until the new leader's client address is known. A new member reports it shortly after it
+  // has joined.
   if (leader == last || to.port == 0) return std::nullopt;
   last_leader_.store(leader, std::memory_order_relaxed);
   LeaderChange change{.from = std::exchange(last_address_, to), .to = to};

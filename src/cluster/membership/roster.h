@@ -26,19 +26,21 @@ struct LeaderChange {
 
 class Roster {
  public:
-  // `own` is the address at which clients reach this node. `sentinel_name` is the master name in SENTINEL commands.
+  // `own` is the address at which clients reach this node. `sentinel_name` is the master name in
+  // SENTINEL commands.
   Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
          std::string sentinel_name);
 
   bool cluster_enabled() const { return cluster_enabled_; }
   const std::string& sentinel_name() const { return sentinel_name_; }
-  // Sets this node's ports for clients, with the meanings that they have in ClientAddress. Thread-safe.
+  // Sets this node's ports for clients, with the meanings that they have in ClientAddress.
+  // Thread-safe.
   void SetOwnPorts(int port, int tls_port) {
     own_port_ = port;
     own_tls_port_ = tls_port;
   }
-  // Returns the old and the new leader's address, once after each change of the leader. Call a few times per second, on
-  // one thread.
+  // Returns the old and the new leader's address, once after each change of the leader. Call a few
+  // times per second, on one thread.
   std::optional<LeaderChange> Maintain();
   // Thread-safe.
   commands::ClusterState Describe() const;

@@ -1,6 +1,6 @@
-// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The topology follows from
-// the Raft memberships and the directory of shards, so subcommands that would change it fail with an error that names
-// the Kiwi command to use.
+// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The
+// topology follows from the Raft memberships and the directory of shards, so subcommands that would
+// change it fail with an error that names the Kiwi command to use.
 
 #include <algorithm>
 #include <cstdint>
@@ -38,7 +38,8 @@ constexpr std::string_view kClusterDisabled = "ERR This instance has cluster sup
 
 // Returns true if cluster-enabled is set. Otherwise replies with an error and returns false.
 bool Enabled(Context& ctx) {
-  // A script that runs from the log has no ctx.server, so it uses the mode of the node that accepted it.
+  // A script that runs from the log has no ctx.server, so it uses the mode of the node that
+  // accepted it.
   if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster_enabled)
     return true;
   ctx.reply.Error(kClusterDisabled);
@@ -67,9 +68,10 @@ bool HashSlotArg(Context& ctx, std::string_view text, uint16_t* slot) {
 
 // --- CLUSTERSCAN ---
 //
-// Without shards, the cursors are those of SCAN. With shards a cursor is "<order>-{<tag>}-<position>", as in
-// Valkey. The tag hashes to the slot at which the scan continues, so the cursor is routed like a key. Each
-// shard has its own order of keys. If the slot has moved, the scan restarts that slot.
+// Without shards, the cursors are those of SCAN. With shards a cursor is
+// "<order>-{<tag>}-<position>", as in Valkey. The tag hashes to the slot at which the scan
+// continues, so the cursor is routed like a key. Each shard has its own order of keys. If the slot
+// has moved, the scan restarts that slot.
 
 constexpr std::string_view kInvalidClusterCursor = "ERR Invalid cursor";
 constexpr std::string_view kEndOfWalk = "0";
@@ -99,7 +101,8 @@ uint32_t TagOfSlot(uint32_t slot) {
   return tags[slot];
 }
 
-// Returns an id of this keyspace's scan order, which depends on the hash seed. The id does not reveal the seed.
+// Returns an id of this keyspace's scan order, which depends on the hash seed. The id does not
+// reveal the seed.
 std::string NameOfKeyOrder(const keyspace::Keyspace& keyspace) {
   return std::to_string(Hash64("order", keyspace.hash_seed()) >> 32);
 }
@@ -154,8 +157,8 @@ bool ParseClusterScanOptions(Context& ctx, ClusterScanOptions* options) {
   return ParseScanOptions(without_slot, 0, Scanned::kKeys, &options->scan);
 }
 
-// Collects one page of keys of the wanted type, and returns the next cursor. The page ends before the first slot that
-// this shard does not own, and after `last_slot` at the latest.
+// Collects one page of keys of the wanted type, and returns the next cursor. The page ends before
+// the first slot that this shard does not own, and after `last_slot` at the latest.
 ClusterCursor ReadClusterPage(Context& ctx, const ScanOptions& options, ClusterCursor cursor,
                               uint32_t last_slot, std::vector<std::string_view>* keys) {
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
@@ -427,7 +430,8 @@ Result<shards::ShardId> TakeTarget(const shards::ShardState& state, Args* args) 
   return BadArgument("Unknown node name: " + name);
 }
 
-// Parses the arguments of CLUSTER MIGRATESLOTS, and queues the migrations once all of them have passed the checks.
+// Parses the arguments of CLUSTER MIGRATESLOTS, and queues the migrations once all of them have
+// passed the checks.
 Status BeginMigrations(shards::Migrator& migrations, Args args) {
   const std::shared_ptr<const shards::ShardState> state = migrations.state();
   std::vector<Migration> wanted;
@@ -462,7 +466,8 @@ void WriteMigration(const shards::Migrator& migrations, const shards::ShardState
                     const Migration& migration, resp::ReplyWriter& reply) {
   const std::string identity =
       std::to_string(migration.source) + "/" + std::to_string(migration.number);
-  // cow_size and remaining_repl_size are 0, because Kiwi neither forks nor keeps a replication stream for a migration.
+  // cow_size and remaining_repl_size are 0, because Kiwi neither forks nor keeps a replication
+  // stream for a migration.
   ReplyMap(reply, {{"name", Sha1Hex(identity)},
                    {"operation", migration.source == state.id ? "EXPORT" : "IMPORT"},
                    {"slot_ranges", migration.slots.ToString()},
@@ -515,7 +520,8 @@ void Slots(Context& ctx) {
   if (Enabled(ctx)) WriteClusterSlots(TopologyFor(ctx), ctx.reply);
 }
 
-// CLUSTER SHARDS lists both the plain and the TLS port of each node, so it ignores whether this client uses TLS.
+// CLUSTER SHARDS lists both the plain and the TLS port of each node, so it ignores whether this
+// client uses TLS.
 void ClusterShards(Context& ctx) {
   if (Enabled(ctx)) WriteClusterShards(TopologyFor(ctx, /*tls=*/false), ctx.reply);
 }
@@ -579,8 +585,8 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-// Calls `read` with database 0 while the slot's stripe is held, unless this shard does not own the slot. A script that
-// runs from the log (no ctx.server) already holds all stripes.
+// Calls `read` with database 0 while the slot's stripe is held, unless this shard does not own the
+// slot. A script that runs from the log (no ctx.server) already holds all stripes.
 void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read) {
   const auto read_visible = [&](keyspace::Db& db) {
     if (!ctx.keyspace.slots().hides(slot)) read(db);

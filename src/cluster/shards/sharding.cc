@@ -101,7 +101,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
            // Ignore errors: the next call of on_sharded retries the threads that failed to start.
            .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
-  // If this node has lost its log, report the slots and users that are left on its disk: a recovery needs them.
+  // If this node has lost its log, report the slots and users that are left on its disk: a recovery
+  // needs them.
   const keyspace::Records& surviving = node.engine->surviving_records();
   identity_.SetShardView([this, state = commands::LoadShardState(surviving),
                           version = commands::SharedVersion(surviving)](bool intact) {
@@ -158,7 +159,8 @@ ShardFigures Sharding::ReadFigures() {
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
-  // Return no address if the directory names this shard, because the redirect would send the client in a circle.
+  // Return no address if the directory names this shard, because the redirect would send the client
+  // in a circle.
   const std::shared_ptr<const ShardState> state = store_.state();
   if (state->directory.slots.At(slot).owner == state->id) return {};
   const std::optional<NodeInfo> owner = router_.OwnerOf(slot);

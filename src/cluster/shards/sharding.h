@@ -1,6 +1,6 @@
 // Creates, connects, starts and stops the services of a shard (README.md). A node has them if
-// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Most of their threads
-// start only when the cluster has a directory.
+// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Most
+// of their threads start only when the cluster has a directory.
 #pragma once
 
 #include <atomic>

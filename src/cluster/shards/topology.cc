@@ -55,7 +55,8 @@ std::string Line(std::string_view name, uint64_t value) {
   return Line(name, std::to_string(value));
 }
 
-// Returns the config epoch that clients see: the shard's term, followed by four decimal digits of its number.
+// Returns the config epoch that clients see: the shard's term, followed by four decimal digits of
+// its number.
 uint64_t EpochOfShard(shards::ShardId id, uint64_t term) { return term * 10'000 + id % 10'000; }
 
 ClusterState DescribeOtherShard(const shards::ShardInfo& info, const shards::ShardSummary& summary,
@@ -80,7 +81,8 @@ ClusterState DescribeOtherShard(const shards::ShardInfo& info, const shards::Sha
   return cluster;
 }
 
-// Shows some node as the master if the leader or its address is unknown. That node then redirects the clients.
+// Shows some node as the master if the leader or its address is unknown. That node then redirects
+// the clients.
 void EnsureMaster(ClusterState& cluster) {
   if (cluster.leader() != nullptr && cluster.leader()->reachable()) return;
   const auto merit = [](const ClusterNode& node) {

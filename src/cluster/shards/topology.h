@@ -28,11 +28,11 @@ struct ClusterTopology {
   const ShardTopology& own() const { return shards[own_index]; }
 };
 
-// Joins the live state of this node's cluster with what the node knows of other shards. `known` may be null.
-// With `tls`, each node's `port` is its TLS port.
+// Joins the live state of this node's cluster with what the node knows of other shards. `known` may
+// be null. With `tls`, each node's `port` is its TLS port.
 //
-// In a sharded cluster, a shard without a leader keeps its slots and has a failed master, because clients
-// refuse a map that lacks slots.
+// In a sharded cluster, a shard without a leader keeps its slots and has a failed master, because
+// clients refuse a map that lacks slots.
 ClusterTopology DescribeTopology(const ClusterState& own, const shards::KnownShards* known,
                                  bool tls);
 

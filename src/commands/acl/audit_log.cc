@@ -32,8 +32,8 @@ namespace kiwi::acl {
 // full disk never delays the caller. The lines wait in memory, and those that do not fit are
 // counted.
 
-// The priority of an audit line, by who can cause it. Each class may fill a smaller share of the queue than the one
-// before it, so a flood of its lines cannot displace more important ones.
+// The priority of an audit line, by who can cause it. Each class may fill a smaller share of the
+// queue than the one before it, so a flood of its lines cannot displace more important ones.
 enum class AuditClass : uint8_t {
   kAction,           // A permitted command. May use the whole queue.
   kAccess,           // A user's login or denial. May use half of the queue.
@@ -69,7 +69,8 @@ class AuditFile {
 
 namespace {
 
-// The rate limit for lines caused by clients without a login: a burst of kUnauthenticatedBurst, and then one per interval.
+// The rate limit for lines caused by clients without a login: a burst of kUnauthenticatedBurst, and
+// then one per interval.
 constexpr int64_t kUnauthenticatedBurst = 1000;
 constexpr int64_t kUnauthenticatedIntervalNs = 100'000'000;
 // The interval at which the writer syncs the file and reports losses.
@@ -146,14 +147,16 @@ class AuditFile::Queue {
     return true;
   }
 
-  // Sleeps for up to kAuditPause. Returns the deadline for the last writes if Stop was called, or else 0.
+  // Sleeps for up to kAuditPause. Returns the deadline for the last writes if Stop was called, or
+  // else 0.
   int64_t Pause() KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
     changed_.WaitFor(mu_, kAuditPause);
     return stop_by_ns_;
   }
 
-  // Writes the queued lines, and syncs the file if `syncs` is set. Returns false if some of them could not be written.
+  // Writes the queued lines, and syncs the file if `syncs` is set. Returns false if some of them
+  // could not be written.
   bool WriteRound(bool syncs) KIWI_EXCLUDES(mu_) {
     if (!taken_.empty() && !WriteTaken()) return false;
     Take(/*with_losses=*/syncs);
@@ -206,7 +209,8 @@ class AuditFile::Queue {
   CondVar changed_;
   std::string added_ KIWI_GUARDED_BY(mu_);
   AuditStats stats_ KIWI_GUARDED_BY(mu_);
-  // The state of the rate limit in AdmitUnauthenticated: the time from which a full burst is allowed again.
+  // The state of the rate limit in AdmitUnauthenticated: the time from which a full burst is
+  // allowed again.
   int64_t unauthenticated_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stop_by_ns_ KIWI_GUARDED_BY(mu_) = 0;
   bool ended_ KIWI_GUARDED_BY(mu_) = false;
@@ -239,7 +243,8 @@ namespace {
 using AuditLine = nlohmann::ordered_json;
 
 constexpr size_t kAuditKeysMax = 16;
-// The most bytes of names in one line. Enough for a CONFIG SET of all options, yet a line fits the smallest queue.
+// The most bytes of names in one line. Enough for a CONFIG SET of all options, yet a line fits the
+// smallest queue.
 constexpr size_t kAuditNamesBytesMax = 16 << 10;
 constexpr size_t kAuditNameBytesMax = 256;
 
@@ -345,7 +350,8 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   const std::optional<commands::InnerCall> once = commands::FindInnerCall(command, args);
   const commands::InnerCall inner = once.value_or(commands::InnerCall{command, args});
   const bool script = inner.command.Is(commands::kScript);
-  // Omit the error code of a script or a ONCE, because a client can choose it and so could forge a denial.
+  // Omit the error code of a script or a ONCE, because a client can choose it and so could forge a
+  // denial.
   if (result == AuditResult::kError && (script || once)) error = {};
   if (denied) error = "NOPERM";
   const bool anonymous = resp::ErrorCode(error) == "NOAUTH";
@@ -363,7 +369,8 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   call.error = AuditText(resp::ErrorCode(error));
   call.denied = denied.kind;
   if (once) call.context = "once";
-  // Name the arguments only if the call was valid, because otherwise a password may stand in the place of a name.
+  // Name the arguments only if the call was valid, because otherwise a password may stand in the
+  // place of a name.
   if (result == AuditResult::kOk || result == AuditResult::kUnknown)
     AddNamingArgs(inner.command, inner.args, &call);
   if (!options_.keys || anonymous) return call;
@@ -402,7 +409,8 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   AddAuditClient(client, line);
   if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
-  // Rate-limit logins on the Sentinel port like failed ones, because that port may have no password.
+  // Rate-limit logins on the Sentinel port like failed ones, because that port may have no
+  // password.
   const bool unauthenticated = !accepted || client.sentinel_port;
   file_->Add(EndAuditLine(line),
              unauthenticated ? AuditClass::kUnauthenticated : AuditClass::kAccess);

@@ -39,7 +39,8 @@ struct AuditOptions {
 
 config::Rows AuditRows(AuditOptions& o);
 
-// The client that caused an audit line. The views must stay valid during the call that receives them.
+// The client that caused an audit line. The views must stay valid during the call that receives
+// them.
 struct AuditClient {
   uint64_t id = 0;
   std::string_view address;
@@ -97,11 +98,12 @@ class AuditLog {
 
   // The Add methods do nothing while the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
-  // Records a login attempt. `client.user` is the requested user. The caller must leave it out if no such user exists,
-  // because the name may really be a password.
+  // Records a login attempt. `client.user` is the requested user. The caller must leave it out if
+  // no such user exists, because the name may really be a password.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
-  // Records the users that ACL LOAD has added, changed or deleted, because that command's arguments do not name them.
+  // Records the users that ACL LOAD has added, changed or deleted, because that command's arguments
+  // do not name them.
   void AddUsersLoaded(const AuditClient& client, const std::vector<std::string>& users);
   void AddRevocation(const AuditClient& client);
   // Records that this leader has admitted the node at `address` to the cluster as `member`.

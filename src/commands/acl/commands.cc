@@ -1,5 +1,6 @@
-// The ACL command. commands/acl/rules.h parses the rules, and commands/acl/permissions.h evaluates them. Users change through
-// the Raft log (commands/acl/users.h), whereas ACL LOG is local to each node.
+// The ACL command. commands/acl/rules.h parses the rules, and commands/acl/permissions.h evaluates
+// them. Users change through the Raft log (commands/acl/users.h), whereas ACL LOG is local to each
+// node.
 #include <openssl/rand.h>
 #include <spdlog/fmt/fmt.h>
 
@@ -76,8 +77,8 @@ void GetUser(Context& ctx) {
   }
 }
 
-// Executes `write` and passes its reply on. Closes the connection after the reply if its own user was
-// deleted. Returns true if the write has succeeded.
+// Executes `write` and passes its reply on. Closes the connection after the reply if its own user
+// was deleted. Returns true if the write has succeeded.
 bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Exemption exemption(&users, ctx.session->id());
@@ -92,7 +93,8 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   return !reply.starts_with('-');
 }
 
-// Returns true if applying the rules would take too long: every node compares each new rule with all existing ones.
+// Returns true if applying the rules would take too long: every node compares each new rule with
+// all existing ones.
 bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRules& user) {
   constexpr uint64_t kComparedBytesMax = 10'000'000'000;
   uint64_t words = 0;

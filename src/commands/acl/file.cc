@@ -43,8 +43,9 @@ std::string Unquoted(std::string_view rule) {
   return quoted ? words.front() : std::string(rule);
 }
 
-// Applies the rules of one aclfile line to `user`, and returns the errors. Reports every unknown command or category.
-// It reports only the first other error, and omits its rule, which may hold a password.
+// Applies the rules of one aclfile line to `user`, and returns the errors. Reports every unknown
+// command or category. It reports only the first other error, and omits its rule, which may hold a
+// password.
 std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
                       const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> rules;
@@ -332,8 +333,9 @@ Status ConfiguredUsers::SaveFile() {
 std::vector<std::string> ConfiguredUsers::Lines() const {
   const UserOptions options = config_.Read(UserRows);
   if (!options.file.empty()) return {};
-  // Omit the default user if requirepass describes it fully, unless the configuration already has a `user` line for it.
-  // Such a line may be in an included file, from which CONFIG REWRITE cannot delete it, so it must be overridden.
+  // Omit the default user if requirepass describes it fully, unless the configuration already has a
+  // `user` line for it. Such a line may be in an included file, from which CONFIG REWRITE cannot
+  // delete it, so it must be overridden.
   AclUserTable listed;
   for (const std::string& line : options.lines)
     (void)AddConfiguredUser(line, options.context, &listed);

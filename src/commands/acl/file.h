@@ -50,10 +50,11 @@ std::optional<config::Conflict> FindConflict(const UserOptions& options);
 // Returns the users that the configuration names, or kConfig if a definition is wrong.
 Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
-// Compares the users in this node's configuration with the cluster's replicated users, which take precedence
-// (cluster/membership/cluster_config.h), and reports each difference. Thread-safe.
-// If the configuration sets a password and the cluster has none, this node still demands it, as a restarted Redis
-// would. That ends when the cluster gets a password, or when a client of this node removes the password.
+// Compares the users in this node's configuration with the cluster's replicated users, which take
+// precedence (cluster/membership/cluster_config.h), and reports each difference. Thread-safe. If
+// the configuration sets a password and the cluster has none, this node still demands it, as a
+// restarted Redis would. That ends when the cluster gets a password, or when a client of this node
+// removes the password.
 class ConfiguredUsers {
  public:
   // `users` and `config` must outlive the object. `table` comes from ReadConfiguredUsers.
@@ -63,19 +64,24 @@ class ConfiguredUsers {
   const AclUserTable& table() const { return table_; }
   void SetOptions(const UserOptions& options);
 
-  // Makes logins use the configured default user, if there is one, while the cluster's default user needs no password.
+  // Makes logins use the configured default user, if there is one, while the cluster's default user
+  // needs no password.
   void HoldDefault();
-  // Returns true if the configuration sets a password and the cluster has none. ReleaseIfReplicated uses the result.
+  // Returns true if the configuration sets a password and the cluster has none. ReleaseIfReplicated
+  // uses the result.
   bool DetectLocalPassword();
-  // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password. Call it periodically.
+  // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password.
+  // Call it periodically.
   void ReleaseIfReplicated();
 
-  // Logs a warning for each configured user that differs from the cluster's. The caller must hold a stripe,
-  // unless no client is served yet.
+  // Logs a warning for each configured user that differs from the cluster's. The caller must hold a
+  // stripe, unless no client is served yet.
   void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
-  // Returns those users from ReportDifferences that still differ. A later ACL SETUSER never adds a user to the list.
+  // Returns those users from ReportDifferences that still differ. A later ACL SETUSER never adds a
+  // user to the list.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
-  // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is still not in force.
+  // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is
+  // still not in force.
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
   // For ACL LOAD and ACL SAVE. Error messages are meant for the client.
@@ -89,7 +95,8 @@ class ConfiguredUsers {
   std::vector<std::string> MakePasswordCommand() const;
 
  private:
-  // Describes how the cluster's user `name` differs from the configured one. Returns an empty text if they are equal.
+  // Describes how the cluster's user `name` differs from the configured one. Returns an empty text
+  // if they are equal.
   std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
   bool IgnoresPassword() const KIWI_REQUIRES(mu_);
 

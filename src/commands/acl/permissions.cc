@@ -28,7 +28,8 @@ uint8_t AccessFor(uint16_t key_flags) {
 
 // Returns true if the command needs the permission for the selected database.
 bool UsesSelectedDatabase(const commands::Command& command) {
-  // Use the spec that COMMAND shows. `command` may be a variant with other flags, and so with other ACL categories.
+  // Use the spec that COMMAND shows. `command` may be a variant with other flags, and so with other
+  // ACL categories.
   const commands::CommandSpec& spec = *commands::CommandTable::Get().ById(command.id).spec;
   const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
   if (has_keys) return (spec.key_flags & commands::kKeyNotKey) == 0;
@@ -92,7 +93,8 @@ const AclPermissions::CommandSet& AclPermissions::Everything() {
   return everything;
 }
 
-// Returns the command together with its subcommands, because a rule for a container covers them too.
+// Returns the command together with its subcommands, because a rule for a container covers them
+// too.
 AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& command) {
   CommandSet set;
   set.set(static_cast<size_t>(command.id));
@@ -118,7 +120,8 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
   return category ? sets.at(*category) : CommandSet();
 }
 
-// Turns a selector's rules into a command bitmap. Skips unknown names, which another version may have stored.
+// Turns a selector's rules into a command bitmap. Skips unknown names, which another version may
+// have stored.
 AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {

@@ -54,13 +54,15 @@ class AclPermissions {
   bool unrestricted() const { return unrestricted_; }
   // Checks a call, whose arity must be valid. `db` is the database that is selected when it runs.
   Denied Check(const commands::Command& command, commands::Args args, int64_t db) const;
-  // Returns true if any selector allows the key. `key_flags` are KeyFlag bits that say what the command does with it.
+  // Returns true if any selector allows the key. `key_flags` are KeyFlag bits that say what the
+  // command does with it.
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
   // Returns true if any selector allows the channel. A PSUBSCRIBE pattern (`is_pattern`) must
   // equal an allowed one exactly.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
-  // Returns an error text if the call has an option that can read any key (BY and GET of SORT) and the user may not
-  // read all keys. Otherwise returns "". Unlike Check, it applies when the command runs, not when MULTI queues it.
+  // Returns an error text if the call has an option that can read any key (BY and GET of SORT) and
+  // the user may not read all keys. Otherwise returns "". Unlike Check, it applies when the command
+  // runs, not when MULTI queues it.
   std::string CheckOptions(const commands::Command& command, commands::Args args, int64_t db) const;
 
  private:
@@ -91,7 +93,8 @@ class AclPermissions {
   static bool AllowsChannel(const Selector& selector, std::string_view channel, bool is_pattern);
   static bool AllowsDatabases(const Selector& selector, const commands::Command& command,
                               commands::Args args, int64_t db, int* position);
-  // Returns why the selector denies the call, or kNothing. Sets *position to the denied argument, if there is one.
+  // Returns why the selector denies the call, or kNothing. Sets *position to the denied argument,
+  // if there is one.
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, int64_t db, KeyCache& keys, int* position);
 

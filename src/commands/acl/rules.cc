@@ -38,7 +38,8 @@ constexpr std::string_view kForeignNames[] = {
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
     "trimslots"};
 
-// Returns true if `name` is in kForeignNames, in any case. `name` is a rule without its sign, such as "@json".
+// Returns true if `name` is in kForeignNames, in any case. `name` is a rule without its sign, such
+// as "@json".
 bool IsForeignName(std::string_view name) {
   const std::string lower = AsciiLower(name);
   return std::ranges::any_of(kForeignNames, [&](std::string_view foreign) {

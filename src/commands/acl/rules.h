@@ -16,7 +16,8 @@ namespace kiwi::acl {
 
 inline constexpr std::string_view kDefaultUser = "default";
 
-// The limit for one user's encoded rules, so that they fit into a log entry together with other commands.
+// The limit for one user's encoded rules, so that they fit into a log entry together with other
+// commands.
 inline constexpr size_t kUserBytesMax = 16 << 20;
 
 enum KeyAccess : uint8_t { kReadsKeys = 1, kWritesKeys = 2, kReadsAndWritesKeys = 3 };
@@ -76,8 +77,8 @@ std::string_view AclErrorText(AclError error);
 struct AclRuleContext {
   // The option acl-pubsub-default: new users, new selectors and `reset` allow all channels.
   bool all_channels = false;
-  // Whether to reject command names that this node's table lacks. The applier turns this off, because the node that
-  // proposed the rule may run another version.
+  // Whether to reject command names that this node's table lacks. The applier turns this off,
+  // because the node that proposed the rule may run another version.
   bool check_names = true;
 };
 
@@ -109,8 +110,8 @@ std::string_view CurrentCommandName(std::string_view name);
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
 
-// The text form of a user's rules. kShown is the form of Redis's ACL LIST. A few rules cannot be parsed back from it,
-// so files use kSaved, which quotes or rewrites those rules.
+// The text form of a user's rules. kShown is the form of Redis's ACL LIST. A few rules cannot be
+// parsed back from it, so files use kSaved, which quotes or rewrites those rules.
 enum class AclForm : uint8_t { kShown, kSaved };
 
 // Both return the rules that recreate the selector's patterns, such as "~a*" and "&*".

@@ -21,7 +21,8 @@ std::string UserRecord(std::string_view user) {
   return std::string(kUserRecords) + std::string(user);
 }
 
-// Decodes a user's record. If it is malformed, logs an error and returns a disabled user without permissions.
+// Decodes a user's record. If it is malformed, logs an error and returns a disabled user without
+// permissions.
 AclUserRules RulesOf(std::string_view name, const std::string& text) {
   AclUserRules rules;
   if (const Status status = DecodeUser(text, &rules); !status.ok()) {
@@ -103,7 +104,8 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   const AclUser& user = *it->second;
   if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
   AclUserRules held = *held_default_;
-  // Once the cluster has a record of this user, take the permissions from it. Only the login stays local.
+  // Once the cluster has a record of this user, take the permissions from it. Only the login stays
+  // local.
   if (user.digest != 0) held.selectors = user.rules.selectors;
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
@@ -113,7 +115,8 @@ std::vector<AclUserRef> AclUsers::All() const {
   MutexLock lock(mu_);
   std::vector<AclUserRef> all;
   all.reserve(users_.size());
-  // Apply HoldDefault here too, or ACL SAVE and CONFIG REWRITE would drop a password that only this node demands.
+  // Apply HoldDefault here too, or ACL SAVE and CONFIG REWRITE would drop a password that only this
+  // node demands.
   for (const auto& [name, user] : users_) {
     all.push_back(held_default_ && name == kDefaultUser ? default_user : user);
   }
@@ -215,8 +218,8 @@ void AclUsers::OnRecordsReplaced() {
   {
     MutexLock lock(mu_);
     const Map old = users_;
-    // A snapshot does not tell which users were deleted and created again. So if the deletion count has changed,
-    // treat all users but the default one as new.
+    // A snapshot does not tell which users were deleted and created again. So if the deletion count
+    // has changed, treat all users but the default one as new.
     const keyspace::Records::Text text = records_->Find(kDeletedUsersRecord);
     const std::string deletions = text == nullptr ? std::string() : *text;
     if (std::exchange(deletions_, deletions) != deletions) {
@@ -248,7 +251,8 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// Builds a user from its record `text`. That is null only for a default user without a record, who needs no password.
+// Builds a user from its record `text`. That is null only for a default user without a record, who
+// needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);
   return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
@@ -332,8 +336,8 @@ void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
 void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
-  // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would store a
-  // default user without a password.
+  // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would
+  // store a default user without a password.
   if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
     return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
   }

@@ -70,8 +70,8 @@ class AclUsers final : public keyspace::RecordListener {
   // Loads the users and follows their changes from now on. Call this once, before clients are
   // served and while no entry is being applied.
   void Follow(keyspace::Records* records);
-  // Sets a callback that runs on the applying thread when an existing user changes. It must be quick. `now` is null if
-  // the user was deleted. Set it before Follow.
+  // Sets a callback that runs on the applying thread when an existing user changes. It must be
+  // quick. `now` is null if the user was deleted. Set it before Follow.
   using OnChanged = std::function<void(const AclUser& before, const AclUser* now)>;
   void SetOnChanged(OnChanged on_changed) { on_changed_ = std::move(on_changed); }
 
@@ -92,13 +92,15 @@ class AclUsers final : public keyspace::RecordListener {
 
   // Returns true if the replicated default user is enabled and needs no password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Makes logins of the default user follow `rules` while its replicated record has no password, until ReleaseDefault.
-  // This way a node whose configuration sets a password never admits clients without it.
+  // Makes logins of the default user follow `rules` while its replicated record has no password,
+  // until ReleaseDefault. This way a node whose configuration sets a password never admits clients
+  // without it.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);
 
-  // Makes Find and Authenticate use the users in `newest` until NoteCaughtUp is called. A node that has just started
-  // may have applied only part of its log, so its own users may be outdated. Call this before the node starts.
+  // Makes Find and Authenticate use the users in `newest` until NoteCaughtUp is called. A node that
+  // has just started may have applied only part of its log, so its own users may be outdated. Call
+  // this before the node starts.
   void Presume(const keyspace::Records& newest) KIWI_EXCLUDES(mu_);
   // Notes that the node has applied everything that was acknowledged before its start.
   void NoteCaughtUp() KIWI_EXCLUDES(mu_);
@@ -109,8 +111,8 @@ class AclUsers final : public keyspace::RecordListener {
   AclRuleContext rule_context() const { return {.all_channels = all_channels_}; }
   AclLog& log() { return log_; }
 
-  // While this object lives, the client's connection is not closed when its user is deleted. So a client that deletes
-  // its own user still gets the reply.
+  // While this object lives, the client's connection is not closed when its user is deleted. So a
+  // client that deletes its own user still gets the reply.
   class Exemption {
    public:
     Exemption(AclUsers* users, uint64_t client_id);
@@ -184,7 +186,8 @@ std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRule
                                             const std::vector<std::string>& rules);
 std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users);
 
-// Returns true once the cluster has stored its initial users, that is, once the default user has a record.
+// Returns true once the cluster has stored its initial users, that is, once the default user has a
+// record.
 bool UsersAreSettled(const keyspace::Records& records);
 // Returns true if the last applied configuration named this user.
 bool CameFromFile(const keyspace::Records& records, std::string_view name);

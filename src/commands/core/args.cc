@@ -136,7 +136,8 @@ size_t ReplyBound::Bytes() const {
 
 bool ReplyBound::Admits(uint64_t bulks) {
   if (bulks <= kMaxReplyBytes / kMinBulkBytes) {
-    // Fits() can fail only for a reply to a script, where each element takes kElementGrowth bytes of memory.
+    // Fits() can fail only for a reply to a script, where each element takes kElementGrowth bytes
+    // of memory.
     return reply_.Fits(bulks * kElementGrowth);
   }
   reply_.Error(kReplyTooLarge);

@@ -74,7 +74,8 @@ std::optional<T> FindKeyword(std::string_view text, const Keyword<T> (&keywords)
 // The parser keeps the first error, so the order of the calls is the order of the errors. Every
 // method stays safe after an error, but its result is then meaningless. Parsing needs no Context,
 // so a handler can share its parsing function with the callbacks of its CommandSpec (find_keys,
-// is_short). Keywords are given in lower case and match in any case. `args` must outlive the parser.
+// is_short). Keywords are given in lower case and match in any case. `args` must outlive the
+// parser.
 class ArgParser {
  public:
   ArgParser(Args args, size_t first) : args_(args), at_(std::min(first, args.size())) {}
@@ -101,7 +102,8 @@ class ArgParser {
     return value;
   }
   bool EatFlag(std::string_view word, bool* flag) { return Eat(word) && (*flag = true); }
-  // Consumes one of `keywords` into *chosen. Fails with a syntax error if *chosen already holds a different one.
+  // Consumes one of `keywords` into *chosen. Fails with a syntax error if *chosen already holds a
+  // different one.
   template <typename T, size_t kCount>
   bool EatExclusive(const Keyword<T> (&keywords)[kCount], std::optional<T>* chosen,
                     size_t values = 0) {
@@ -118,7 +120,8 @@ class ArgParser {
     Require(!done());
     return done() ? std::string_view() : args_[at_++];
   }
-  // Consumes and returns the next `count` arguments. If fewer are left, fails with `error` and returns none.
+  // Consumes and returns the next `count` arguments. If fewer are left, fails with `error` and
+  // returns none.
   Args Take(uint64_t count, std::string_view error = kSyntaxError);
   template <typename T, size_t kCount>
   T Choose(const Keyword<T> (&keywords)[kCount], std::string_view error = kSyntaxError) {
@@ -129,7 +132,8 @@ class ArgParser {
   int64_t Int(std::string_view error = kNotInteger);
   // Parses an integer. If it is below `min`, fails with `error` and returns `min`.
   int64_t IntAtLeast(int64_t min, std::string_view error);
-  // Parses an integer. If it is outside [min, max], fails with an error that names both bounds and returns `min`.
+  // Parses an integer. If it is outside [min, max], fails with an error that names both bounds and
+  // returns `min`.
   int64_t IntBetween(int64_t min, int64_t max);
   double Double(std::string_view error = kNotFloat);
 
@@ -167,7 +171,8 @@ bool CountArg(Context& ctx, std::string_view text, int64_t* count);
 // Parses the index of an existing database.
 bool DbArg(Context& ctx, std::string_view text, int* index);
 
-// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats the three alike.
+// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats the three
+// alike.
 bool IsFlushMode(Args args, size_t at);
 
 // Looks up the key and notes the access. Sets *object to null if the key is missing, and fails if
@@ -175,7 +180,8 @@ bool IsFlushMode(Args args, size_t at);
 bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
                 const keyspace::Object** object);
 
-// Replies with the error for a wrong number of arguments, for rules that CommandSpec::arity cannot express.
+// Replies with the error for a wrong number of arguments, for rules that CommandSpec::arity cannot
+// express.
 void ReplyArityError(Context& ctx, std::string_view name);
 
 struct ExpireUnit {
@@ -184,8 +190,9 @@ struct ExpireUnit {
 
   bool operator==(const ExpireUnit&) const = default;
 };
-// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time in '<name>' command"
-// if the time overflows, or if `positive_only` is set and the argument is not above 0.
+// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time in
+// '<name>' command" if the time overflows, or if `positive_only` is set and the argument is not
+// above 0.
 bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positive_only,
                std::string_view name, int64_t* at_ms);
 
@@ -195,8 +202,8 @@ class ReplyBound {
  public:
   explicit ReplyBound(Context& ctx) : ReplyBound(ctx.reply, ctx.deferred) {}
   explicit ReplyBound(resp::ReplyWriter& reply, DeferredReply* deferred = nullptr);
-  // Returns false if a reply of `bulks` bulk strings would be too large, even with empty strings. The handler must then
-  // return. Call it before writing anything.
+  // Returns false if a reply of `bulks` bulk strings would be too large, even with empty strings.
+  // The handler must then return. Call it before writing anything.
   bool Admits(uint64_t bulks);
   // Returns true if the reply grew too large and was replaced by an error. The handler must then
   // return.

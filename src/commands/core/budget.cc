@@ -84,7 +84,8 @@ size_t CountElements(const Object* object) {
   return object != nullptr && HasCursor(*object) ? WalkElements(*object).size : 0;
 }
 
-// The values of a call's keys: the sources that it reads, and the target that it overwrites. Missing keys are null.
+// The values of a call's keys: the sources that it reads, and the target that it overwrites.
+// Missing keys are null.
 class NamedValues {
  public:
   NamedValues(const Command& command, Args args, const Db& db) {
@@ -104,7 +105,8 @@ class NamedValues {
 
   const std::vector<const Object*>& sources() const { return sources_; }
 
-  // Returns the cost of the whole call, given the cost of computing its result. Accounts for the target's old value.
+  // Returns the cost of the whole call, given the cost of computing its result. Accounts for the
+  // target's old value.
   Cost Storing(const Cost& result) const {
     const Cost replaced = CostOfValue(target_);
     return {.work = kElementWork + result.work + replaced.work,
@@ -131,9 +133,10 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
   return CostFunctionOf(command) == MeteredCost ? Cost() : CostOfRepeatedKeys(command, args, db);
 }
 
-// Charges a call's two estimates to `budget`, after `adjust` has had the chance to lower each. Returns false if the
-// call must be refused. CommandSpec::excess must fit, but CommandSpec::cost may overdraw. Computing the latter may
-// visit whole values, so a budget that is already overdrawn refuses the call first.
+// Charges a call's two estimates to `budget`, after `adjust` has had the chance to lower each.
+// Returns false if the call must be refused. CommandSpec::excess must fit, but CommandSpec::cost
+// may overdraw. Computing the latter may visit whole values, so a budget that is already overdrawn
+// refuses the call first.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -199,8 +202,8 @@ Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   return values.Storing(cost);
 }
 
-// Assumes, like the handlers, the faster of two methods for each later source: reading it whole, or looking up the
-// first source's members in it.
+// Assumes, like the handlers, the faster of two methods for each later source: reading it whole, or
+// looking up the first source's members in it.
 Cost CostOfDifference(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   const std::span<const Object* const> sources = values.sources();
@@ -235,7 +238,8 @@ Cost CostOfRepeatedKeys(const Command& command, Args args, const Db& db) {
 }
 
 Cost CostOfStringTo(uint64_t end, Args args, const Db& db) {
-  // Charge nothing for a string above the limit, so that the client gets Redis's error from the handler.
+  // Charge nothing for a string above the limit, so that the client gets Redis's error from the
+  // handler.
   if (std::cmp_greater(end, db.keyspace().Get(&KeyspaceOptions::proto_max_bulk_len))) return {};
   const Object* const object = db.FindNoTouch(args[1]);
   if (object != nullptr && object->type() != keyspace::Type::kString) return {};
@@ -265,7 +269,8 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     return true;
   }
   const Db db(keyspace_, static_cast<int>(db_index), access_);
-  // Each estimate measures growth from the key's size before the transaction, so count only the largest per key.
+  // Each estimate measures growth from the key's size before the transaction, so count only the
+  // largest per key.
   return TakeEstimates(command, args, db, budget_, [&](Cost cost) {
     if (cost.growth == 0) return cost;
     int64_t& counted = growth_by_target_[{db_index, cost.target}];

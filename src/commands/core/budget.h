@@ -72,22 +72,24 @@ class Budget {
 inline void Spend(Budget* budget, const Cost& cost) {
   if (budget != nullptr) budget->Spend(cost);
 }
-// Charges `budget` for parsing or printing the float in `text`, which may have 5,000 digits. Returns `text`.
+// Charges `budget` for parsing or printing the float in `text`, which may have 5,000 digits.
+// Returns `text`.
 template <typename Text>
 Text SpendOnFloat(Budget* budget, Text text) {
   Spend(budget, {.work = 8 * static_cast<int64_t>(text.size())});
   return text;
 }
-// Returns a copy of ctx.budget, or a fresh budget if that is null, with `allowance` added. For handlers that learn
-// their cost only while they read their input.
+// Returns a copy of ctx.budget, or a fresh budget if that is null, with `allowance` added. For
+// handlers that learn their cost only while they read their input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);
-// Replies with kOverBudget and exhausts ctx.budget, if there is one. The handler must not have changed anything.
+// Replies with kOverBudget and exhausts ctx.budget, if there is one. The handler must not have
+// changed anything.
 void RefuseOverBudget(Context& ctx);
 
 // --- for CommandSpec::cost ---
 
-// Returns a cost of zero. For commands whose work is bounded by their arguments, by the data that they remove, or
-// (reads only) by their reply.
+// Returns a cost of zero. For commands whose work is bounded by their arguments, by the data that
+// they remove, or (reads only) by their reply.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
 // For commands whose handler calls Spend itself. Unlike with NoCost, the call is refused if the
 // budget is already overdrawn.
@@ -101,7 +103,8 @@ Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 
 // --- for CommandSpec::excess ---
 
-// Returns the work of reading keys that the call names repeatedly. The first two reads of each key are free.
+// Returns the work of reading keys that the call names repeatedly. The first two reads of each key
+// are free.
 Cost CostOfRepeatedKeys(const Command& command, Args args, const keyspace::Db& db);
 // Returns the cost of making the string at args[1] at least `end` bytes long.
 Cost CostOfStringTo(uint64_t end, Args args, const keyspace::Db& db);
@@ -123,15 +126,15 @@ inline bool IsAlwaysAffordable(const Command& command) {
 // Returns the growth of a write that stores its arguments.
 int64_t GrowthOfStoredArgs(const Command& command, Args args, const keyspace::Db& db);
 
-// Predicts from the present keys whether a transaction fits its budget, so that it can be refused as
-// a whole. The caller holds the transaction's stripes.
+// Predicts from the present keys whether a transaction fits its budget, so that it can be refused
+// as a whole. The caller holds the transaction's stripes.
 class TransactionEstimate {
  public:
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
       : keyspace_(keyspace), access_(access), budget_(keyspace) {}
 
-  // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in `args`
-  // must outlive this object.
+  // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in
+  // `args` must outlive this object.
   [[nodiscard]] bool Add(const Command& command, Args args, int64_t db_index);
 
  private:
@@ -143,7 +146,8 @@ class TransactionEstimate {
 
 // --- for CommandSpec::growth ---
 
-// Returns the most memory that an allocation of `bytes` takes. The allocator rounds up by as much as a quarter.
+// Returns the most memory that an allocation of `bytes` takes. The allocator rounds up by as much
+// as a quarter.
 constexpr uint64_t Allocated(uint64_t bytes) { return bytes + bytes / 4; }
 
 // Returns the growth of a write after which the string at args[1] has at least `end` bytes.

@@ -10,7 +10,8 @@
 
 namespace kiwi::commands {
 
-// The types that CLIENT LIST and CLIENT KILL accept. Peers use links of their own, so no connection is a kMaster.
+// The types that CLIENT LIST and CLIENT KILL accept. Peers use links of their own, so no connection
+// is a kMaster.
 enum class ClientType : uint8_t { kNormal, kPubsub, kMaster, kReplica };
 
 enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
@@ -18,8 +19,8 @@ enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
 // Returns "high", "normal" or "low".
 std::string_view ClientPriorityName(ClientPriority priority);
 
-// Selects which acknowledged writes a read must see (docs/decisions/017): all (kLinearizable), those older than
-// max_staleness_ms (kBounded), or none (kAny).
+// Selects which acknowledged writes a read must see (docs/decisions/017): all (kLinearizable),
+// those older than max_staleness_ms (kBounded), or none (kAny).
 enum class ReadLevel : uint8_t { kLinearizable, kBounded, kAny };
 
 struct ReadConsistency {
@@ -33,7 +34,8 @@ std::string ReadConsistencyText(const ReadConsistency& consistency);
 
 inline constexpr std::string_view kInvalidClientName =
     "ERR Client names cannot contain spaces, newlines or special characters.";
-// Accepts printable ASCII without spaces, which cannot break a line of CLIENT LIST. An empty name is valid.
+// Accepts printable ASCII without spaces, which cannot break a line of CLIENT LIST. An empty name
+// is valid.
 bool ValidClientName(std::string_view name);
 
 // A snapshot of one connection. See https://redis.io/commands/client-list

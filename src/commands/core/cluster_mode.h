@@ -1,4 +1,5 @@
-// The rules that cluster-enabled adds to commands. They hold for plain commands, in transactions and in scripts.
+// The rules that cluster-enabled adds to commands. They hold for plain commands, in transactions
+// and in scripts.
 #pragma once
 
 #include <string_view>
@@ -26,8 +27,8 @@ inline bool ChangesAllSlots(const Command& command) {
 // Returns true if this shard serves the slots of all keys of the call. The caller holds a stripe.
 bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
 
-// Returns the error for a call that cluster mode forbids, or an empty string. Forbidden calls use a database other than
-// 0, or keys that no argument names. The arity must have been checked.
+// Returns the error for a call that cluster mode forbids, or an empty string. Forbidden calls use a
+// database other than 0, or keys that no argument names. The arity must have been checked.
 inline std::string_view ClusterModeError(const Command& command, Args args) {
   return command.spec->cluster_mode_error == nullptr ? std::string_view()
                                                      : command.spec->cluster_mode_error(args);

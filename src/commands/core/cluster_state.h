@@ -1,5 +1,5 @@
-// Describes the cluster as clients see it: one master with all slots, and its replicas. The server fills in this plain
-// data, and CLUSTER, ROLE, SENTINEL and INFO format it.
+// Describes the cluster as clients see it: one master with all slots, and its replicas. The server
+// fills in this plain data, and CLUSTER, ROLE, SENTINEL and INFO format it.
 #pragma once
 
 #include <cstdint>

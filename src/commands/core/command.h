@@ -47,9 +47,11 @@ enum Flag : uint32_t {
   kAllowBusy = 1u << 20,
   kMovableKeys = 1u << 21,
   // The remaining flags are Kiwi's own, and COMMAND does not show them.
-  // A write that Redis does not flag as one, such as SCRIPT LOAD. CommandTable::Find returns it with kWrite added.
+  // A write that Redis does not flag as one, such as SCRIPT LOAD. CommandTable::Find returns it
+  // with kWrite added.
   kLogged = 1u << 22,
-  // Runs a script: first as a read, and again through the log if the script tries to write (script_call.h).
+  // Runs a script: first as a read, and again through the log if the script tries to write
+  // (script_call.h).
   kScript = 1u << 23,
   kAllStripes = 1u << 24,
   kTransaction = 1u << 25,  // The session runs it: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
@@ -174,8 +176,8 @@ struct Context {
   ServerView* server = nullptr;       // Null for writes.
   DeferredReply* deferred = nullptr;  // Null if nothing may be deferred.
   ScriptRun* script = nullptr;        // Set for kScript, and for the commands that a script calls.
-  // Set for the writes of a transaction and for all commands of a script, and otherwise null. Reads that have a
-  // budget never defer their reply.
+  // Set for the writes of a transaction and for all commands of a script, and otherwise null. Reads
+  // that have a budget never defer their reply.
   Budget* budget = nullptr;
 
   int64_t now_ms() const {
@@ -200,8 +202,8 @@ bool WithoutKey(Context& ctx) {
   kHandler(ctx);
   return true;
 }
-// Appends the positions of the keys, and kUnnamedKeys if the call also reads keys that no argument names. Such a call
-// locks all stripes. Returns false if the arguments are malformed.
+// Appends the positions of the keys, and kUnnamedKeys if the call also reads keys that no argument
+// names. Such a call locks all stripes. Returns false if the arguments are malformed.
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
@@ -210,7 +212,8 @@ bool FindNumberedKeys(Args args, std::vector<int>* positions);
 // Finds the keys after a key count that is the second argument.
 bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
-// Implements CommandSpec::find_databases for a command whose database arguments are always at kPositions.
+// Implements CommandSpec::find_databases for a command whose database arguments are always at
+// kPositions.
 template <int... kPositions>
 void DatabasesAt(Args /*args*/, std::vector<int>* positions) {
   (positions->push_back(kPositions), ...);
@@ -260,8 +263,8 @@ enum class Special : uint8_t {
   kSettings,     // The internal write that changes cluster settings. A transaction may hold it.
 };
 
-// Says whether all nodes give the same reply to a command. A script that writes runs on every node, so it may call
-// only such commands.
+// Says whether all nodes give the same reply to a command. A script that writes runs on every node,
+// so it may call only such commands.
 enum class Determinism : uint8_t {
   kIfOnKeys,  // The default: true for kWrite and kReadOnly, and false for other commands.
   kAlways,
@@ -309,8 +312,9 @@ struct KeyArgs {
 
 // The texts of COMMAND DOCS and HELP.
 struct CommandDocs {
-  // The arguments after the name. Words in lower case are values, and all others are literal. Brackets enclose what is
-  // optional, parentheses group, "|" separates alternatives, and "..." repeats what it follows.
+  // The arguments after the name. Words in lower case are values, and all others are literal.
+  // Brackets enclose what is optional, parentheses group, "|" separates alternatives, and "..."
+  // repeats what it follows.
   std::string_view syntax = {};
   std::string_view since = {};
   std::string_view complexity = {};
@@ -321,7 +325,8 @@ struct CommandSpec;
 
 // The properties that most commands leave at their defaults.
 struct CommandTraits {
-  // By default, a command inherits the group of its family or container, and gets the ACL category of that group.
+  // By default, a command inherits the group of its family or container, and gets the ACL category
+  // of that group.
   Group group = Group::kInherited;
   uint32_t categories = 0;  // Beyond those that flags imply (AclCategories).
   std::span<const CommandSpec> subcommands = {};
@@ -335,7 +340,8 @@ struct CommandTraits {
   bool ends_batch = false;    // The connection's later requests run in a separate batch.
   bool for_recovery = false;  // Operators need the command on a member that has lost its majority.
   Determinism determinism = Determinism::kIfOnKeys;
-  // A call with more arguments than this, such as LPOP with a count, is not treated as fast, whatever the flags say.
+  // A call with more arguments than this, such as LPOP with a count, is not treated as fast,
+  // whatever the flags say.
   uint8_t fast_args_max = kFewArguments;
   // Returns false if a call of a kFast or kCheap command is too long for a net loop, because of a
   // count or a range that the client chose. If null, all calls are short. The arity has been
@@ -348,12 +354,12 @@ struct CommandTraits {
   KeyRange audited = {};
   // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
-  // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts pay it. Defaults to
-  // NoCost with kFast or kCheap, and otherwise to CostOfKeys.
+  // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts
+  // pay it. Defaults to NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
-  // Estimates the cost that `cost` does not cover, such as padding a string. Unlike `cost`, it can also refuse
-  // a command outside a transaction or script. Defaults to zero if `cost` is NoCost or MeteredCost, and
-  // otherwise to CostOfRepeatedKeys.
+  // Estimates the cost that `cost` does not cover, such as padding a string. Unlike `cost`, it can
+  // also refuse a command outside a transaction or script. Defaults to zero if `cost` is NoCost or
+  // MeteredCost, and otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
   // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the
   // command uses all databases. If null, the command uses only the selected one. The arity has been
@@ -389,7 +395,8 @@ struct Command {
   bool Is(Special special) const { return spec->special == special; }
 };
 
-// Returns the most bytes that the call adds to the keyspace: CommandSpec::growth if set, or else GrowthOfArgs.
+// Returns the most bytes that the call adds to the keyspace: CommandSpec::growth if set, or else
+// GrowthOfArgs.
 uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db);
 
 // Immutable after construction, and so safe for any thread.

@@ -59,7 +59,8 @@ using keyspace::StringCursor;
 
 namespace {
 
-// Replies with `bytes`, the part of the string `object` that starts at `offset`. Defers the copy if it is large.
+// Replies with `bytes`, the part of the string `object` that starts at `offset`. Defers the copy if
+// it is large.
 bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t offset,
            CopyBudget& budget) {
   if (budget.Take(bytes.size()) || ctx.deferred == nullptr || !StringCursor::Can(object))

@@ -31,8 +31,8 @@ class DeferredReply {
   // when it runs. It must not change data, because it may never run.
   using Write = std::function<bool(resp::ReplyWriter& reply)>;
 
-  // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns false, because deferred
-  // work takes locks and may run long.
+  // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns
+  // false, because deferred work takes locks and may run long.
   explicit DeferredReply(MayBlock may_block)
       : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
   // Returns an instance for a reply that nobody will read, so handlers leave large values out.
@@ -45,8 +45,8 @@ class DeferredReply {
   DeferredReply(DeferredReply&&) = default;
   DeferredReply& operator=(DeferredReply&&) = default;
 
-  // Returns true if parts may be deferred on this thread. Call it before Add. On false the handler must return, and the
-  // read runs again on a worker.
+  // Returns true if parts may be deferred on this thread. Call it before Add. On false the handler
+  // must return, and the read runs again on a worker.
   bool Accepts() {
     refused_ = refused_ || may_block_ == MayBlock::kNo;
     return !refused_;
@@ -64,11 +64,12 @@ class DeferredReply {
   bool begun() const { return begun_; }
   // Estimates the bytes that are still to be written.
   size_t bytes() const { return bytes_ + tail_.size() - tail_used_; }
-  // The bytes that may still be copied under stripe locks, by all commands that share this object (see CopyBudget).
+  // The bytes that may still be copied under stripe locks, by all commands that share this object
+  // (see CopyBudget).
   size_t& copies_left() { return copies_left_; }
-  // Writes pending parts into `buffer`, the handlers' reply buffer, until it holds `enough` bytes. While
-  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write returned false;
-  // the read must then run again.
+  // Writes pending parts into `buffer`, the handlers' reply buffer, until it holds `enough` bytes.
+  // While pending() is true, the caller may empty the buffer and call again. Returns false if a
+  // Write returned false; the read must then run again.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
 
  private:
@@ -86,7 +87,8 @@ class DeferredReply {
   size_t copies_left_;
   std::vector<Part> parts_;  // In order of their offsets.
   size_t next_ = 0;          // Index of the next part to write.
-  // Parts removed by TakeBack. Freed later, because their cursors must not be destroyed while a stripe is held.
+  // Parts removed by TakeBack. Freed later, because their cursors must not be destroyed while a
+  // stripe is held.
   std::vector<Part> dropped_;
   bool begun_ = false;
   std::string tail_;  // The replies after the first part, set aside by the first Run.

@@ -19,10 +19,12 @@ inline constexpr size_t kExpiredFieldsMax = 256;
 inline constexpr std::string_view kExpireCommand = "_expire";
 // Internal write that deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
 inline constexpr std::string_view kExpireFieldsCommand = "_expire_fields";
-// Internal write `_evict log-index key...`. Deletes each key that has not changed since that log index.
+// Internal write `_evict log-index key...`. Deletes each key that has not changed since that log
+// index.
 inline constexpr std::string_view kEvictCommand = "_evict";
 
-// The parsed expiry option of a command such as SET or GETEX: EX, PX, EXAT, PXAT, or else KEEPTTL or PERSIST.
+// The parsed expiry option of a command such as SET or GETEX: EX, PX, EXAT, PXAT, or else KEEPTTL
+// or PERSIST.
 struct ExpiryOption {
   // Consumes one of the options or `keyword`, which is "keepttl" or "persist". An option may be
   // repeated, but two different ones are a syntax error.
@@ -36,10 +38,11 @@ struct ExpiryOption {
 // The options NX, XX, GT and LT.
 class ExpireConditions {
  public:
-  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty string.
+  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty
+  // string.
   [[nodiscard]] std::string Parse(Args options);
-  // Returns true if the conditions allow changing an expiry from `old_ms` to `new_ms`. `old_ms` may be kNoExpiry, which
-  // counts as later than every time.
+  // Returns true if the conditions allow changing an expiry from `old_ms` to `new_ms`. `old_ms` may
+  // be kNoExpiry, which counts as later than every time.
   bool Allow(int64_t old_ms, int64_t new_ms) const;
 
  private:

@@ -7,8 +7,8 @@
 
 namespace kiwi::commands {
 
-// Returns the highest feature level that this build supports. Defined in a source file of its own, so that the test of
-// rolling upgrades can link a replacement (tests/integration/next_build.cc).
+// Returns the highest feature level that this build supports. Defined in a source file of its own,
+// so that the test of rolling upgrades can link a replacement (tests/integration/next_build.cc).
 uint64_t SupportedFeatureLevel();
 
 }  // namespace kiwi::commands

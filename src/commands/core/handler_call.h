@@ -26,12 +26,14 @@ struct HandlerCall {
   Budget* budget = nullptr;
 };
 
-// Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses a slot that this
-// shard does not serve. The caller holds the command's stripes, exclusively if it writes.
+// Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses
+// a slot that this shard does not serve. The caller holds the command's stripes, exclusively if it
+// writes.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  resp::ReplyWriter& reply);
 
-// Calls NoOp::answer of a command that has one. The caller holds the command's stripes, at least shared.
+// Calls NoOp::answer of a command that has one. The caller holds the command's stripes, at least
+// shared.
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 resp::ReplyWriter& reply);
 

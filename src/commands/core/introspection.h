@@ -22,7 +22,8 @@ struct ArgumentDoc {
 // Parses a CommandDocs::syntax, which must outlive the result.
 std::vector<ArgumentDoc> ParseSyntax(std::string_view syntax);
 
-// Returns false for the commands that only the server proposes, and for those that rename-command hides.
+// Returns false for the commands that only the server proposes, and for those that rename-command
+// hides.
 bool IsPublic(const Command& command);
 
 }  // namespace kiwi::commands

@@ -43,7 +43,8 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
 }  // namespace
 
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes) {
-  // One command can change a key several times, by converting or replacing its value. Merge those into one entry.
+  // One command can change a key several times, by converting or replacing its value. Merge those
+  // into one entry.
   if (changes->empty() || changes->back().db != change.db || changes->back().key != change.key) {
     changes->push_back({.db = change.db,
                         .key = std::string(change.key),
@@ -65,7 +66,8 @@ void ForEachKeyEvent(std::span<const ChangedKey> changes, const keyspace::Cause&
   const Command* const command = CommandTable::Get().FindByName(cause.command);
   const KeyEvents events = command != nullptr ? command->spec->events : KeyEvents();
 
-  // RENAME, MOVE, COPY and RESTORE raise "new" for their target first, even if they overwrite an existing key.
+  // RENAME, MOVE, COPY and RESTORE raise "new" for their target first, even if they overwrite an
+  // existing key.
   const bool places = PlacesValue(events);
   if (places && changes.back().exists) raise(changes.back(), {'n', "new"});
   for (const ChangedKey& change : changes) {

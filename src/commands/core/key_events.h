@@ -1,7 +1,8 @@
 // Turns the changes of a write into the events of notify-keyspace-events.
 //
-// CommandSpec::events names the event that every call of a command raises. The handler reports the events that depend
-// on its arguments. "new", "overwritten", "type_changed", "del" and "expired" follow from the state of the key.
+// CommandSpec::events names the event that every call of a command raises. The handler reports the
+// events that depend on its arguments. "new", "overwritten", "type_changed", "del" and "expired"
+// follow from the state of the key.
 #pragma once
 
 #include <optional>
@@ -29,13 +30,15 @@ struct ChangedKey {
   keyspace::Type type = {};                     // Set if it exists.
 };
 
-// Reports events for the next key that the handler changes. They are raised after the event in CommandSpec::events.
+// Reports events for the next key that the handler changes. They are raised after the event in
+// CommandSpec::events.
 inline void ReportEvents(const Context& ctx, KeyEvent first, KeyEvent second = {}) {
   if (const keyspace::Cause* cause = ctx.db.access().cause) cause->reported = {first, second};
 }
 
-// Reports the hash fields that the handler changes, for notifications that name fields (kSubkeyChannels). Takes every
-// `step`-th element of `fields`, whose bytes must be arguments of the call.
+// Reports the hash fields that the handler changes, for notifications that name fields
+// (kSubkeyChannels). Takes every `step`-th element of `fields`, whose bytes must be arguments of
+// the call.
 inline void ReportFields(const Context& ctx, Args fields, size_t step = 1) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   const int64_t wanted = ctx.keyspace.options().notify_keyspace_events;
@@ -43,7 +46,8 @@ inline void ReportFields(const Context& ctx, Args fields, size_t step = 1) {
   for (size_t i = 0; i < fields.size(); i += step) cause->fields.push_back(fields[i]);
 }
 
-// Merges `change` into `changes`, the earlier changes of the same command. `change.cause` must not be null.
+// Merges `change` into `changes`, the earlier changes of the same command. `change.cause` must not
+// be null.
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes);
 
 // Calls `raise` for each event of one command's changes, in Redis's order.

@@ -19,8 +19,9 @@ struct InnerCall {
   Args args;  // The tail of the outer arguments.
 };
 
-// Looks up the command that `args` name, and returns it if ONCE can wrap it. The command must be a write of keys or a
-// script, fit one log record, and never wait. Internal commands and ONCE itself do not qualify.
+// Looks up the command that `args` name, and returns it if ONCE can wrap it. The command must be a
+// write of keys or a script, fit one log record, and never wait. Internal commands and ONCE itself
+// do not qualify.
 std::optional<InnerCall> FindWrappable(Args args);
 
 // Returns the inner call if `command` is ONCE and can wrap it. `args` may have any length.
@@ -29,7 +30,8 @@ inline std::optional<InnerCall> FindInnerCall(const Command& command, Args args)
   return FindWrappable(args.subspan(kOnceArgs));
 }
 
-// Returns the feature level that the call needs: for ONCE, the higher of its own and the inner command's.
+// Returns the feature level that the call needs: for ONCE, the higher of its own and the inner
+// command's.
 uint64_t FeatureLevelOf(const Command& command, Args args);
 
 // Returns the error for a call of ONCE that cannot run, or an empty string. The arity must have

@@ -14,8 +14,8 @@
 
 namespace kiwi::commands {
 
-// Flags of operator commands that may wait, and so run on workers. They are refused while the node loads its data, but
-// allowed while that data is stale, as on a removed node.
+// Flags of operator commands that may wait, and so run on workers. They are refused while the node
+// loads its data, but allowed while that data is stale, as on a removed node.
 inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 // Flags of operator commands that answer from memory without waiting.
 inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
@@ -30,8 +30,8 @@ inline bool AddressArg(Context& ctx, std::string_view text, Address* address) {
   return parsed.ok();
 }
 
-// Replies with OK, or with an error whose code tells the client to ask the leader (NOTLEADER), to retry (TRYAGAIN), or
-// to check the outcome (UNKNOWN).
+// Replies with OK, or with an error whose code tells the client to ask the leader (NOTLEADER), to
+// retry (TRYAGAIN), or to check the outcome (UNKNOWN).
 inline void ReplyChange(Context& ctx, const Status& status) {
   if (status.ok()) return ctx.reply.Ok();
   std::string_view code = "ERR ";
@@ -64,7 +64,8 @@ class MapEntry {
   bool is_number_ = false;
 };
 
-// Writes a map that starts with `entries`. The caller must then write `further` more pairs of a name and a value.
+// Writes a map that starts with `entries`. The caller must then write `further` more pairs of a
+// name and a value.
 inline void ReplyMap(resp::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);

@@ -13,7 +13,8 @@
 namespace kiwi::commands {
 namespace {
 
-// Maps each name that a rename affects to the command's original name, or to "" if the name is no longer valid.
+// Maps each name that a rename affects to the command's original name, or to "" if the name is no
+// longer valid.
 using NameMap = std::map<std::string, std::string>;
 
 std::string& LocalRenames() {
@@ -28,7 +29,8 @@ const Command* CommandNamed(const NameMap& names, const std::string& name) {
   return command != nullptr && command->parent == nullptr ? command : nullptr;
 }
 
-// Applies one rename-command line to `names`. Error messages leave out the new name, which is a secret.
+// Applies one rename-command line to `names`. Error messages leave out the new name, which is a
+// secret.
 Status AddRename(const std::string& line, NameMap* names) {
   std::vector<std::string> words;
   if (!SplitArgs(line, &words) || words.size() != 2) {

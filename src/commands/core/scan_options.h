@@ -16,12 +16,14 @@ namespace kiwi::commands {
 // thousand inner stars matches nothing.
 class KeyPattern {
  public:
-  // Matches() charges its work to `budget`, if given, and may return false once the budget is overdrawn.
+  // Matches() charges its work to `budget`, if given, and may return false once the budget is
+  // overdrawn.
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // slow() and too_complex() say whether matching has been expensive since the last Forget(). Once slow() is true, further
-  // matching must wait until the stripes are released. Once too_complex() is true, the scan must end.
+  // slow() and too_complex() say whether matching has been expensive since the last Forget(). Once
+  // slow() is true, further matching must wait until the stripes are released. Once too_complex()
+  // is true, the scan must end.
   bool slow() const { return excess_ > kSlowExcess; }
   bool too_complex() const { return excess_ > kTooComplexExcess; }
   void Forget() { excess_ = 0; }
@@ -77,7 +79,8 @@ class ScanReply {
   size_t count_ = 0;
 };
 
-// Charges ctx.budget for visiting up to `keys` keys of the database, including the empty hash table slots between them.
+// Charges ctx.budget for visiting up to `keys` keys of the database, including the empty hash table
+// slots between them.
 void SpendOnWalk(Context& ctx, uint64_t keys);
 // Writes the reply to a SCAN of the database.
 void ScanKeys(Context& ctx, const ScanOptions& options);

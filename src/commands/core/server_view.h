@@ -1,5 +1,5 @@
-// Gives handlers access to the server. The classes are only declared here: a feature's commands live in its own folder,
-// and include what they use.
+// Gives handlers access to the server. The classes are only declared here: a feature's commands
+// live in its own folder, and include what they use.
 #pragma once
 
 #include <functional>
@@ -65,8 +65,8 @@ namespace kiwi::commands {
 
 class PubsubView;
 
-// The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER. Implementations are
-// thread-safe.
+// The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER.
+// Implementations are thread-safe.
 class KeyspaceView {
  public:
   virtual ~KeyspaceView() = default;
@@ -86,7 +86,8 @@ class KeyspaceView {
 // A change of the users, functions or settings of a sharded cluster (commands/shared_state.h).
 struct SharedChange {
   std::vector<std::string> args;  // A write for which IsSharedChange holds.
-  // The calling user. The write takes effect only if the first shard's record of that user has `user_digest`.
+  // The calling user. The write takes effect only if the first shard's record of that user has
+  // `user_digest`.
   std::string user;
   uint64_t user_digest = 0;
 
@@ -94,10 +95,11 @@ struct SharedChange {
 };
 
 struct SharedOutcome {
-  // The write's RESP2 reply. Empty if the first shard's record of the user differs from `user_digest`; this node has
-  // then caught up with that record.
+  // The write's RESP2 reply. Empty if the first shard's record of the user differs from
+  // `user_digest`; this node has then caught up with that record.
   std::string reply;
-  // The error for the client if the change is stored but has not reached all shards. Otherwise empty.
+  // The error for the client if the change is stored but has not reached all shards. Otherwise
+  // empty.
   std::string incomplete;
 };
 
@@ -108,12 +110,13 @@ class SharedView {
 
   // Returns true if this node is part of a shard.
   virtual bool active() const = 0;
-  // Sends a change to the first shard, and waits a few seconds at most until all shards and this node have it.
-  // The caller must hold no stripe, and must not be a net loop.
+  // Sends a change to the first shard, and waits a few seconds at most until all shards and this
+  // node have it. The caller must hold no stripe, and must not be a net loop.
   virtual SharedOutcome Change(const SharedChange& change) = 0;
 };
 
-// The parts of the server that handlers may use. The objects are not owned, are thread-safe, and outlive every command.
+// The parts of the server that handlers may use. The objects are not owned, are thread-safe, and
+// outlive every command.
 struct ServerView {
   Clock* clock = nullptr;  // The machine's clock, not the replicated one.
   bool cluster_enabled = false;

@@ -50,8 +50,8 @@ class SessionView {
 
   virtual bool authenticated() const = 0;
   virtual const acl::AclUser& user() const = 0;  // The default user before AUTH.
-  // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the password was
-  // correct. Returns false if the login must fail.
+  // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the
+  // password was correct. Returns false if the login must fail.
   virtual bool ThrottleLogin(bool right) { return right; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
@@ -77,8 +77,8 @@ class SessionView {
 
   // Closes the connection after the current reply has been sent.
   virtual void CloseAfterReply() = 0;
-  // Implements RESET: clears MULTI, WATCH, subscriptions, name, reply mode, priority and consistency, and
-  // returns to database 0, RESP2 and the login of a new connection.
+  // Implements RESET: clears MULTI, WATCH, subscriptions, name, reply mode, priority and
+  // consistency, and returns to database 0, RESP2 and the login of a new connection.
   virtual void Reset() = 0;
   virtual bool in_transaction() const = 0;  // True from MULTI until EXEC has finished.
   virtual SubscriptionsView& subscriptions() = 0;
@@ -86,8 +86,8 @@ class SessionView {
   virtual replicas::ReplicaClient& replica() = 0;
 };
 
-// Returns session.Describe() with the current database, RESP version and priority. Describe() alone may miss changes by
-// the commands of the running batch.
+// Returns session.Describe() with the current database, RESP version and priority. Describe() alone
+// may miss changes by the commands of the running batch.
 inline ClientInfo DescribeSelf(const SessionView& session) {
   ClientInfo info = session.Describe();
   info.db = session.db();

@@ -3,7 +3,8 @@
 //
 //   constexpr CommandSpec kListCommands[] = {
 //       Spec("lpush", Lpush, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
-//            {"key element...", "1.0.0", "O(1) for each element", "Adds elements to the head of a list."},
+//            {"key element...", "1.0.0", "O(1) for each element", "Adds elements to the head of a
+//            list."},
 //            {.events = {'l', "lpush"}}),
 //   };
 #pragma once

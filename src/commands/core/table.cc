@@ -21,8 +21,8 @@ constexpr size_t kShownBytes = 128;
 
 constexpr size_t kMaxNameBytes = 23;
 
-// A lower-case name packed into three 64-bit words, with its length in the last byte, so that comparing
-// names takes three integer comparisons.
+// A lower-case name packed into three 64-bit words, with its length in the last byte, so that
+// comparing names takes three integer comparisons.
 using PackedName = std::array<uint64_t, 3>;
 
 uint64_t LoadUpTo8(const char* p, size_t n) {
@@ -42,8 +42,8 @@ uint64_t LoadUpTo8(const char* p, size_t n) {
   return word;
 }
 
-// Converts eight ASCII bytes to lower case at once. A byte is an upper-case letter if adding 0x80 - 'A' sets
-// its top bit and adding 0x80 - '[' does not.
+// Converts eight ASCII bytes to lower case at once. A byte is an upper-case letter if adding 0x80 -
+// 'A' sets its top bit and adding 0x80 - '[' does not.
 uint64_t ToLower8(uint64_t word) {
   constexpr uint64_t kOnes = 0x0101010101010101ULL;
   const uint64_t low = word & (kOnes * 0x7f);
@@ -87,7 +87,8 @@ std::string_view Shown(std::string_view text, size_t limit) {
   return text.substr(0, std::min(text.find('\0'), limit));
 }
 
-// Sets *last to the position of the last key. Returns false if the call has too few arguments for `keys`.
+// Sets *last to the position of the last key. Returns false if the call has too few arguments for
+// `keys`.
 bool KeyBounds(const KeyRange& keys, size_t argc, int* last) {
   const int count = static_cast<int>(argc);
   *last = keys.last < 0 ? count + keys.last : keys.last;
@@ -104,12 +105,13 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 
 }  // namespace
 
-// An open-addressing hash table of packed names. A subcommand's key also includes its container's id.
+// An open-addressing hash table of packed names. A subcommand's key also includes its container's
+// id.
 struct CommandTable::Impl {
   std::vector<Command> commands;
   std::deque<CommandSpec> specs;  // With their defaults resolved.
-  // Copies of the commands that run with other flags than COMMAND shows. A kWritesIfStored command without a target
-  // runs as a read, and a kLogged command as a write.
+  // Copies of the commands that run with other flags than COMMAND shows. A kWritesIfStored command
+  // without a target runs as a read, and a kLogged command as a write.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;

@@ -37,8 +37,9 @@ using resp::ReplyWriter;
 
 constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
 
-// Copies the consumer group `from` into the stream `to`, and calls `added` with the bytes of each batch. Each batch
-// looks up the group and its consumers by name. Names may be huge, so batches grow with them to amortize the lookups.
+// Copies the consumer group `from` into the stream `to`, and calls `added` with the bytes of each
+// batch. Each batch looks up the group and its consumers by name. Names may be huge, so batches
+// grow with them to amortize the lookups.
 void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
   constexpr size_t kBatchBytes = 64 << 10;
   std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
@@ -104,8 +105,9 @@ void MergeProducers(const keyspace::StreamProducers& from, Stream& to,
   });
 }
 
-// Adds the entries, groups, consumers and pending entries of `from` to `to`. After each part, calls `added` with the
-// part's memory; that callback may empty `to`. Returns false unless all entries of `from` come after those of `to`.
+// Adds the entries, groups, consumers and pending entries of `from` to `to`. After each part, calls
+// `added` with the part's memory; that callback may empty `to`. Returns false unless all entries of
+// `from` come after those of `to`.
 bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
   bool ordered = true;
   from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
@@ -158,7 +160,8 @@ void StoreHash(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) 
 }
 
 void ConvertUnixTimes(const Db& db, Stream& stream) {
-  // Times are clamped to this bound, so that subtracting them from the current time cannot overflow.
+  // Times are clamped to this bound, so that subtracting them from the current time cannot
+  // overflow.
   static constexpr int64_t kTimeMaxMs = int64_t{1} << 62;
   stream.ConvertTimes([&](int64_t unix_ms) {
     return db.access().FromUnixMs(std::clamp(unix_ms, -kTimeMaxMs, kTimeMaxMs));
@@ -181,7 +184,8 @@ void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms
   if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
 }
 
-// Sets the key's last access time and LFU frequency from `use`. The access time is clamped to stay above 0.
+// Sets the key's last access time and LFU frequency from `use`. The access time is clamped to stay
+// above 0.
 void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   if (use.idle_s < 0 && use.frequency < 0) return;
   const int64_t now_s = std::max<int64_t>(db.access().now_ms / 1000, db.access().access_s);
@@ -281,7 +285,8 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
 
 HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
   const keyspace::Type type = object.type();
-  // Each piece is sent with the key's name. Let pieces be at least as large as the name, to bound that overhead.
+  // Each piece is sent with the key's name. Let pieces be at least as large as the name, to bound
+  // that overhead.
   const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
   if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
     return [value = rdb::EncodeValue(object, db.access()),
@@ -380,8 +385,8 @@ int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
 }
 
-// Decodes a RESTORE payload and charges its cost. Returns false after replying with an error if the payload is
-// malformed or expands beyond the budget. An uncompressed payload always fits.
+// Decodes a RESTORE payload and charges its cost. Returns false after replying with an error if the
+// payload is malformed or expands beyond the budget. An uncompressed payload always fits.
 bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* value) {
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
@@ -459,7 +464,8 @@ constexpr CommandSpec kDumpCommands[] = {
 
 void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  // If the payload has a newer RDB version, a replica may not understand it, so send the key's value re-encoded.
+  // If the payload has a newer RDB version, a replica may not understand it, so send the key's
+  // value re-encoded.
   if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
     return State(done, out);
   }

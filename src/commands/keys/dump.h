@@ -22,21 +22,24 @@ using PieceSink = FunctionRef<bool(std::string piece, size_t memory_bytes)>;
 // Passes one or more pieces to a sink. May be called once. No stripe may be held when it runs or is
 // destroyed.
 using HeldPieces = std::function<void(PieceSink)>;
-// Works like HoldForDump, but encodes the value as a series of small pieces. ExtendValue joins them again.
+// Works like HoldForDump, but encodes the value as a series of small pieces. ExtendValue joins them
+// again.
 HeldPieces HoldForDumpInPieces(const keyspace::Db& db, const keyspace::Object& object);
 
-// How recently or how often a key was used, for LRU and LFU eviction. Negative numbers mean unknown.
+// How recently or how often a key was used, for LRU and LFU eviction. Negative numbers mean
+// unknown.
 struct KeyUsage {
   int64_t idle_s = -1;
   int64_t frequency = -1;  // At most 255.
 };
 
-// Stores `value` under `key` in place of any old value, and may move from `value`. `at_ms` is the expiry on the
-// replicated clock, or kNoExpiry. If it has passed, the key is only deleted. The caller holds the stripe exclusively.
+// Stores `value` under `key` in place of any old value, and may move from `value`. `at_ms` is the
+// expiry on the replicated clock, or kNoExpiry. If it has passed, the key is only deleted. The
+// caller holds the stripe exclusively.
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
-// Works like RestoreValue, but appends to the key's value. Returns false if `value` has another type, or is a stream
-// piece that does not continue the stored stream.
+// Works like RestoreValue, but appends to the key's value. Returns false if `value` has another
+// type, or is a stream piece that does not continue the stored stream.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
 

@@ -20,7 +20,8 @@ namespace {
 
 constexpr size_t kMaxStars = 1000;
 
-// Returns true if the pattern has more than kMaxStars stars, not counting a final one. Consecutive stars count once.
+// Returns true if the pattern has more than kMaxStars stars, not counting a final one. Consecutive
+// stars count once.
 bool TooManyStars(std::string_view glob) {
   if (glob.size() <= 2 * kMaxStars) return false;
   size_t stars = 0;
@@ -93,7 +94,8 @@ bool KeyPattern::Matches(std::string_view text) const {
       return true;
     case Kind::kNothing:
     case Kind::kLiteral:
-      // Charge for each comparison, because a scan can pass over many keys without its reply growing.
+      // Charge for each comparison, because a scan can pass over many keys without its reply
+      // growing.
       Spend(budget_, {.work = kElementWork / 10 + CopyWork(std::min(text.size(), glob_.size()))});
       return kind_ == Kind::kLiteral && text == glob_;
     case Kind::kGlob:

@@ -38,8 +38,9 @@ using resp::ReplyWriter;
 
 // --- the budget ---
 
-// Limits the cost of the BY and GET lookups of one SORT. Each pattern is looked up for each element, so the cost can
-// far exceed the size of the sorted key. A few short lookups per element are free.
+// Limits the cost of the BY and GET lookups of one SORT. Each pattern is looked up for each
+// element, so the cost can far exceed the size of the sorted key. A few short lookups per element
+// are free.
 class PatternMeter {
  public:
   PatternMeter(const Budget& budget, size_t elements) : budget_(budget) {
@@ -114,7 +115,8 @@ class Pattern {
 
 struct SortArgs {
   std::string error;
-  // "BY" or "GET": the first option for which ACL demands read access to all keys. Empty if there is none.
+  // "BY" or "GET": the first option for which ACL demands read access to all keys. Empty if there
+  // is none.
   std::string_view unnamed_keys_option;
   bool descending = false;
   bool alphabetic = false;
@@ -129,7 +131,8 @@ struct SortArgs {
     return (by && by->names_keys()) ||
            std::any_of(gets.begin(), gets.end(), [](const Pattern& p) { return p.names_keys(); });
   }
-  // Returns true if the sort may run after the locks are released: it reads no other key and stores nothing.
+  // Returns true if the sort may run after the locks are released: it reads no other key and stores
+  // nothing.
   bool may_defer() const { return target == 0 && gets.empty() && !reads_unnamed(); }
 };
 
@@ -210,7 +213,8 @@ class Sorter {
  public:
   Sorter(SortArgs args, const Object& object, bool for_script)
       : args_(std::move(args)), sorts_(!args_.unsorted) {
-    // A set's own order is not deterministic, so sort it anyway if the result is stored or goes to a script.
+    // A set's own order is not deterministic, so sort it anyway if the result is stored or goes to
+    // a script.
     if (!sorts_ && object.type() == Type::kSet && (args_.target != 0 || for_script)) {
       sorts_ = args_.alphabetic = true;
       args_.by.reset();
@@ -231,7 +235,8 @@ class Sorter {
   // Returns the range of elements that the caller must pass to Add.
   const ElementRange& source() const { return source_; }
 
-  // Adds an element and computes its sort key. `db` and `meter` may be null unless BY reads other keys.
+  // Adds an element and computes its sort key. `db` and `meter` may be null unless BY reads other
+  // keys.
   void Add(std::string_view element, const Db* db, PatternMeter* meter) {
     Item& item = items_.emplace_back(Item{.element = std::string(element)});
     if (!sorts_) return;

@@ -85,8 +85,8 @@ class LibrarySet {
     return found == libraries_.end() ? nullptr : found->second;
   }
 
-  // Adds the library, replacing any of the same name. Returns false and sets *error if another library already defines
-  // one of its function names.
+  // Adds the library, replacing any of the same name. Returns false and sets *error if another
+  // library already defines one of its function names.
   bool Add(LibraryRef library, std::string* error) {
     Remove(library->name);
     for (const StoredFunction& function : library->functions) {
@@ -125,11 +125,12 @@ class LibrarySet {
   std::set<std::string> functions_;                   // Names in lower case.
 };
 
-// Returns true if repeating a FUNCTION write must succeed. Cluster clients send each such write to every shard, but the
-// shards share their libraries, so all but the first are repeats.
+// Returns true if repeating a FUNCTION write must succeed. Cluster clients send each such write to
+// every shard, but the shards share their libraries, so all but the first are repeats.
 bool ToleratesRepeats(const Context& ctx) { return ctx.keyspace.slots().sharded(); }
 
-// Returns true if loading `text` needs REPLACE. `present` is the stored library of the same name, or null.
+// Returns true if loading `text` needs REPLACE. `present` is the stored library of the same name,
+// or null.
 bool IsNameTaken(const Context& ctx, const LibraryRef& present, std::string_view text) {
   return present != nullptr && !(ToleratesRepeats(ctx) && present->text == text);
 }
@@ -165,8 +166,8 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
-// Lets a repeated FUNCTION DELETE succeed. If `removed` is set, records `name` among the recently deleted libraries and
-// returns true. Otherwise returns whether `name` is among them.
+// Lets a repeated FUNCTION DELETE succeed. If `removed` is set, records `name` among the recently
+// deleted libraries and returns true. Otherwise returns whether `name` is among them.
 bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
   constexpr std::string_view kRecord = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
@@ -264,7 +265,8 @@ void Restore(Context& ctx) {
 
 // --- changes in a sharded cluster ---
 
-// Runs the FUNCTION write kChange. In a sharded cluster, submits it as kFunctionCommand instead, so all shards get it.
+// Runs the FUNCTION write kChange. In a sharded cluster, submits it as kFunctionCommand instead, so
+// all shards get it.
 template <Handler kChange>
 void ChangeFunctions(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
@@ -364,7 +366,8 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
-    // kCheap runs FUNCTION KILL on a net loop, because long-running functions may occupy all workers.
+    // kCheap runs FUNCTION KILL on a net loop, because long-running functions may occupy all
+    // workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "7.0.0", "O(1)", "Ends the function that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

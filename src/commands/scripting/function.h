@@ -11,8 +11,8 @@
 
 namespace kiwi::commands {
 
-// Internal write `_function subcommand [arg ...]`. Carries a FUNCTION write in a sharded cluster, where libraries are
-// part of the state that all shards share (commands/shared_state.h).
+// Internal write `_function subcommand [arg ...]`. Carries a FUNCTION write in a sharded cluster,
+// where libraries are part of the state that all shards share (commands/shared_state.h).
 inline constexpr std::string_view kFunctionCommand = "_function";
 void ChangeFunctions(Context& ctx);
 

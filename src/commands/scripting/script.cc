@@ -59,8 +59,8 @@ void ScriptKill(Context& ctx) {
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
 
-// Accepts only SCRIPT DEBUG NO. Kiwi has no debugger: a script restarts at its first write and then runs on all nodes,
-// so there is no single run to step through.
+// Accepts only SCRIPT DEBUG NO. Kiwi has no debugger: a script restarts at its first write and then
+// runs on all nodes, so there is no single run to step through.
 void Debug(Context& ctx) {
   if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "SCRIPT");
   if (ctx.args.size() == 4 && !EqualsIgnoreCase(ctx.args[3], "lua")) {

@@ -142,7 +142,8 @@ ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
   return Target(std::move(found.script), found.replicated);
 }
 
-// Finds the program of a kLoggedScript call. Ignores SHA-1s that only this node has cached, so that all nodes agree.
+// Finds the program of a kLoggedScript call. Ignores SHA-1s that only this node has cached, so that
+// all nodes agree.
 ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts) {
   const std::string_view body = name.body;
   switch (name.kind) {
@@ -191,7 +192,8 @@ bool FindScriptKeys(Args args, std::vector<int>* positions) {
 
 // --- the call ---
 
-// Measures how much memory an applied script adds beyond its arguments, and stores that in ProgramHabits::extra_bytes.
+// Measures how much memory an applied script adds beyond its arguments, and stores that in
+// ProgramHabits::extra_bytes.
 class GrowthMeter {
  public:
   GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
@@ -212,16 +214,16 @@ class GrowthMeter {
   uint64_t expected_bytes_ = 0;
 };
 
-// Adds the outcome of an applied script (stopped, failed or neither) to the keyspace checksum, by which nodes detect
-// divergence. The script's reply starts at `reply_begin`.
+// Adds the outcome of an applied script (stopped, failed or neither) to the keyspace checksum, by
+// which nodes detect divergence. The script's reply starts at `reply_begin`.
 void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
   const bool failed = std::string_view(ctx.reply.buffer()).substr(reply_begin).starts_with('-');
   ctx.keyspace.checksum().AddScriptEnd(ctx.db.access().log_index,
                                        2 * static_cast<uint64_t>(stop) + (failed ? 1 : 0));
 }
 
-// Runs the program and charges its work to the host's budget. Returns true if it was stopped only by the smaller
-// budget of a net loop (ScriptRun::budget), and so must run again on a worker.
+// Runs the program and charges its work to the host's budget. Returns true if it was stopped only
+// by the smaller budget of a net loop (ScriptRun::budget), and so must run again on a worker.
 bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, ScriptHost& host) {
   const bool applied = ctx.session == nullptr;
   const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
@@ -322,7 +324,8 @@ constexpr KeySpec kReadKeys[] = {
     {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
 constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
 
-// kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script reruns on a worker.
+// kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script
+// reruns on a worker.
 constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
                             kScript | kAllStripes | kCheap;
 
@@ -404,8 +407,8 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
       name.kind = target.replicated ? kByStoredText : kByText;
       break;
     case Kind::kSha:
-      // Log an unknown SHA-1 as it is, because its script may be loaded before the call is applied. Log the text of a
-      // script that only this node has cached.
+      // Log an unknown SHA-1 as it is, because its script may be loaded before the call is applied.
+      // Log the text of a script that only this node has cached.
       name.kind = target.program == nullptr || target.replicated ? kBySha : kByStoredText;
       if (name.kind == kByStoredText) name.body = target.program->text;
   }

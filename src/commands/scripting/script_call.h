@@ -22,7 +22,8 @@ inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.
 // The most work that a call may do on a net loop, about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;
 
-// The internal write for a script call: `_script logged-name numkeys key... arg...` (see LoggedScriptName).
+// The internal write for a script call: `_script logged-name numkeys key... arg...` (see
+// LoggedScriptName).
 inline constexpr std::string_view kLoggedScript = "_script";
 
 // The script or function that a call runs.
@@ -37,8 +38,9 @@ struct ScriptTarget {
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// The settings and state, on the node that received a script call, that the script's commands depend on. The log record
-// carries them, so that every node runs the script under the same conditions.
+// The settings and state, on the node that received a script call, that the script's commands
+// depend on. The log record carries them, so that every node runs the script under the same
+// conditions.
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
@@ -74,24 +76,27 @@ inline Args ScriptInputs(Args args) { return args.subspan(3); }
 // Returns true if the text of the script, or one of its inputs, names PUBLISH or SPUBLISH.
 bool MayPublish(Args args, const ScriptTarget& target);
 
-// Returns the `logged-name` argument of kLoggedScript. It encodes which program to run, `admission`, and the user's
-// name unless the user is unrestricted.
+// Returns the `logged-name` argument of kLoggedScript. It encodes which program to run,
+// `admission`, and the user's name unless the user is unrestricted.
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              const ScriptAdmission& admission);
 
 // Returns `logged_name`, a result of LoggedScriptName, with its user replaced by `user`.
 std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user);
 
-// Returns true if a result of LoggedScriptName names a script or function that is not stored, so that
-// the call will not run. Only apply may call this.
+// Returns true if a result of LoggedScriptName names a script or function that is not stored, so
+// that the call will not run. Only apply may call this.
 bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
 
-// Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is malformed.
+// Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is
+// malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
-// Returns the script's SHA-1 or the function's name for a result of LoggedScriptName. Hashes the text of an EVAL.
+// Returns the script's SHA-1 or the function's name for a result of LoggedScriptName. Hashes the
+// text of an EVAL.
 std::string LoggedProgramName(std::string_view logged_name);
 
-// Returns the kLoggedScript command for a call with `args`. The views point into `args` and `logged_name`.
+// Returns the kLoggedScript command for a call with `args`. The views point into `args` and
+// `logged_name`.
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);
 
 }  // namespace kiwi::commands

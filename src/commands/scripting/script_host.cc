@@ -52,19 +52,22 @@ void SleepForTest(Args args, resp::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// Returns the stripes that a script must hold to call the command. A command that is neither a read, a write nor fast
-// needs all of them, because it may look at the whole keyspace (see QueuedCommands::Stripes).
+// Returns the stripes that a script must hold to call the command. A command that is neither a
+// read, a write nor fast needs all of them, because it may look at the whole keyspace (see
+// QueuedCommands::Stripes).
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
   if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
   return stripes;
 }
 
-// Makes TIME differ between scripts: returns `unix_us`, raised if needed above the value that the previous script got,
-// and records the result. Only apply calls this, with all stripes held exclusively.
+// Makes TIME differ between scripts: returns `unix_us`, raised if needed above the value that the
+// previous script got, and records the result. Only apply calls this, with all stripes held
+// exclusively.
 int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
   constexpr std::string_view kRecord = "script-time";
-  // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes back with it.
+  // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes
+  // back with it.
   constexpr int64_t kLeadUsMax = 1'000'000;
   const keyspace::Records::Text last = records.Find(kRecord);
   int64_t last_us = 0;
@@ -103,7 +106,8 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   const ScriptAdmission& admission = options_.admission;
   if (command.Is(kWrite) && !admission.write_error.empty())
     return std::string(admission.write_error);
-  // Refuse for lack of memory only before the script's first write, because its writes cannot be undone.
+  // Refuse for lack of memory only before the script's first write, because its writes cannot be
+  // undone.
   if (command.Is(kDenyOom) && admission.out_of_memory && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
@@ -194,7 +198,8 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
 
 void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply) {
   const keyspace::AccessContext& access = ctx_.db.access();
-  // PUBLISH counts as growth too, because a message stays in memory until all subscribers have read it.
+  // PUBLISH counts as growth too, because a message stays in memory until all subscribers have read
+  // it.
   if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))

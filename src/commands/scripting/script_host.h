@@ -21,8 +21,9 @@
 
 namespace kiwi::commands {
 
-// Provides the replies of PUBLISH in a script. Subscribers differ between nodes, but a script must behave the same on
-// all of them. So the proposing node counts the receivers, and the log record carries the counts.
+// Provides the replies of PUBLISH in a script. Subscribers differ between nodes, but a script must
+// behave the same on all of them. So the proposing node counts the receivers, and the log record
+// carries the counts.
 //
 // Lives for one call of a script. Not thread-safe.
 class ReceiverCounts {
@@ -94,7 +95,8 @@ class ScriptHost final : public lua::Host {
 
   // Lets scripts call commands with kNoScript, for tests (DEBUG SET-DISABLE-DENY-SCRIPTS).
   static void AllowAll(bool on);
-  // Returns this node's AllowAll setting. Read it only to fill in ScriptAdmission, because other nodes may differ.
+  // Returns this node's AllowAll setting. Read it only to fill in ScriptAdmission, because other
+  // nodes may differ.
   static bool AllowsAll();
 
   // Sets a function that sees every command that a script calls. Must be set before the first
@@ -103,10 +105,11 @@ class ScriptHost final : public lua::Host {
   static void SetObserver(Observer observer);
 
  private:
-  // Looks up the command in *args, or returns null. If rename-command is in use, points *args to a copy with the
-  // original name, which is valid until the next Find.
+  // Looks up the command in *args, or returns null. If rename-command is in use, points *args to a
+  // copy with the original name, which is valid until the next Find.
   const Command* Find(Args* args);
-  // Returns the error if the script may not call the command, or an empty string. Sets *denied if ACL is the reason.
+  // Returns the error if the script may not call the command, or an empty string. Sets *denied if
+  // ACL is the reason.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);
   // Returns false if the run must be abandoned.
   bool CheckAndRun(Args args, resp::ReplyWriter& reply);

@@ -117,7 +117,8 @@ struct BitRange {
   size_t byte_count() const { return (end + 7) / 8 - begin / 8; }
 };
 
-// Converts the inclusive positions `start` and `end` to a range of bits. Negative positions count from the end.
+// Converts the inclusive positions `start` and `end` to a range of bits. Negative positions count
+// from the end.
 BitRange RangeOf(int64_t start, int64_t end, size_t string_bytes, bool in_bits) {
   const auto length = static_cast<int64_t>(in_bits ? string_bytes * 8 : string_bytes);
   if (start < 0) start = std::max<int64_t>(start + length, 0);
@@ -224,7 +225,8 @@ void Bitpos(Context& ctx) {
   if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   const BitRange range = RangeOf(start, end, StringLength(*object), in_bits);
   if (range.empty()) return ctx.reply.Integer(-1);
-  // Without an `end` argument, the string counts as padded with zeros, so a search for 0 finds the bit after it.
+  // Without an `end` argument, the string counts as padded with zeros, so a search for 0 finds the
+  // bit after it.
   const int64_t otherwise = bit == 0 && ctx.args.size() <= 4 ? static_cast<int64_t>(range.end) : -1;
   ReplyFrom(ctx, *object, range, [range, bit, otherwise, budget = ctx.budget](NextPart next) {
     const int64_t found = FindIn(next, range, bit != 0);
@@ -280,8 +282,8 @@ void CombineWords(char* to, std::string_view from, CombineBits combine) {
   }
 }
 
-// Combines one block of `from` into `to`. `to` has `size` bytes and `from` at most as many. For DIFF, DIFF1 and ANDOR,
-// `from` is the first source and `to` is the union of the others.
+// Combines one block of `from` into `to`. `to` has `size` bytes and `from` at most as many. For
+// DIFF, DIFF1 and ANDOR, `from` is the first source and `to` is the union of the others.
 void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
   switch (operation) {
     case BitOperation::kAnd:
@@ -317,13 +319,15 @@ void NoteRepeatedBits(char* repeated, const char* parity, std::string_view from)
   }
 }
 
-// Writes the result of BITOP to `to`. Works block by block, so that a block stays in the cache for all sources.
+// Writes the result of BITOP to `to`. Works block by block, so that a block stays in the cache for
+// all sources.
 void CombineBits(char* to, size_t size, std::span<std::string_view> sources,
                  BitOperation operation) {
   constexpr size_t kBlockBytes = 16 << 10;
   const bool singles_out = SinglesOutFirst(operation);
   const std::span<std::string_view> folded = sources.subspan(singles_out ? 1 : 0);
-  // Sort by descending length, so that each block's loop can stop at the first source that has ended.
+  // Sort by descending length, so that each block's loop can stop at the first source that has
+  // ended.
   std::ranges::sort(folded, std::greater(), [](std::string_view source) { return source.size(); });
   std::string repeated;
   for (size_t at = 0; at < size; at += kBlockBytes) {
@@ -375,7 +379,8 @@ void Bitop(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(size));
 }
 
-// For ONE, DIFF, DIFF1 and ANDOR, sends replicas the resulting string, because Redis 7.0 lacks these operations.
+// For ONE, DIFF, DIFF1 and ANDOR, sends replicas the resulting string, because Redis 7.0 lacks
+// these operations.
 void EffectOfBitop(const AppliedCommand& done, EffectWriter& out) {
   const bool is_new = FindKeyword(done.args()[1], kBitOperations) > BitOperation::kNot;
   is_new ? effects::Strings(done, out) : effects::AsSent(done, out);

@@ -30,7 +30,8 @@ struct RankRange {
   size_t size() const { return end - begin; }
 };
 
-// Converts the inclusive ranks `first` and `last` to a range within `size` elements. Negative ranks count from the end.
+// Converts the inclusive ranks `first` and `last` to a range within `size` elements. Negative ranks
+// count from the end.
 inline RankRange RanksBetween(int64_t first, int64_t last, size_t size) {
   const auto count = static_cast<int64_t>(size);
   first = std::max<int64_t>(first < 0 ? first + count : first, 0);
@@ -39,7 +40,8 @@ inline RankRange RanksBetween(int64_t first, int64_t last, size_t size) {
   return {static_cast<size_t>(first), static_cast<size_t>(last) + 1};
 }
 
-// Returns true if the ranks args[2] and args[3] select few elements, whatever the collection's size.
+// Returns true if the ranks args[2] and args[3] select few elements, whatever the collection's
+// size.
 bool NamesFewRanks(Args args);
 
 // --- pops from the first of several keys ---
@@ -60,18 +62,19 @@ struct PopRequest {
 };
 PopRequest ParsePopRequest(ArgParser& parser, const PopEnds& ends);
 
-// Returns true if `object`, the value of `key`, is null. For pops such as BLPOP, it then also deletes the key if that
-// has expired, because no other command may ever look at the key.
+// Returns true if `object`, the value of `key`, is null. For pops such as BLPOP, it then also
+// deletes the key if that has expired, because no other command may ever look at the key.
 inline bool IsMissing(Context& ctx, std::string_view key, const keyspace::Object* object) {
   if (object == nullptr) ctx.db.DeleteExpired(key);
   return object == nullptr;
 }
 
-// Blocking::ready and Blocking::timeout_ms for calls of the form "key... timeout". A key of the wrong type counts as
-// ready, because the call then fails at once.
+// Blocking::ready and Blocking::timeout_ms for calls of the form "key... timeout". A key of the
+// wrong type counts as ready, because the call then fails at once.
 bool ReadyOfKeys(Args args, const keyspace::Db& db);
 std::optional<int64_t> TimeoutOfKeys(Args args);
-// Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, in which a PopRequest follows the timeout.
+// Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, in which a PopRequest follows the
+// timeout.
 bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends);
 std::optional<int64_t> TimeoutOfRequest(Args args);
 
@@ -85,8 +88,8 @@ struct RandomPicks {
 // `option` is "withvalues" or "withscores".
 RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
 
-// Random picks of fewer than size / kFewOf distinct elements are drawn one by one. Larger samples are selected in
-// one pass over all elements.
+// Random picks of fewer than size / kFewOf distinct elements are drawn one by one. Larger samples
+// are selected in one pass over all elements.
 inline constexpr size_t kFewOf = 8;
 
 // Returns true if the picks take long or make a large reply, and so should be deferred.
@@ -108,8 +111,9 @@ void PickPositions(Random& random, size_t size, size_t count, Visit visit) {
   }
 }
 
-// Replies with random fields of a hash. With values, the reply is a flat array in RESP2 and an array of pairs in RESP3.
-// `Hash` must have size(), At(i) and ForEach(visit), as LiveFields and HashImage do.
+// Replies with random fields of a hash. With values, the reply is a flat array in RESP2 and an
+// array of pairs in RESP3. `Hash` must have size(), At(i) and ForEach(visit), as LiveFields and
+// HashImage do.
 template <typename Hash>
 class FieldPicker {
  public:
@@ -182,8 +186,8 @@ inline Cost CostOfLookups(std::string_view member, size_t sets) {
   return {.work = static_cast<int64_t>(sets) * (kElementWork / 4 + CopyWork(member.size()))};
 }
 
-// Chooses how to compute a set difference. Returns true if collecting the members of all other sets in one hash table
-// is faster than looking up each member of the first set in each of them.
+// Chooses how to compute a set difference. Returns true if collecting the members of all other sets
+// in one hash table is faster than looking up each member of the first set in each of them.
 inline bool TableIsFaster(size_t first_size, size_t others_size, size_t others) {
   return others_size < first_size * others;
 }

@@ -13,8 +13,8 @@ namespace {
 
 using keyspace::Object;
 
-// Makes replicas delete the command's expired keys first. A replica never expires a key by itself, so it would
-// otherwise use a source key that the command treated as missing.
+// Makes replicas delete the command's expired keys first. A replica never expires a key by itself,
+// so it would otherwise use a source key that the command treated as missing.
 void DeleteExpiredKeys(const Command& command, const AppliedCommand& done, EffectWriter& out) {
   std::vector<int> positions;
   if (!CommandTable::KeyPositions(command, done.args(), &positions)) return;
@@ -109,7 +109,8 @@ void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, Eff
   const keyspace::Cause& cause = *db.access().cause;
   const Command* const command = CommandTable::Get().FindByName(cause.command);
   const CommandSpec& spec = *command->spec;
-  // A write that changed no key needs no effect, unless it is keyless and has its own, as FLUSHALL does.
+  // A write that changed no key needs no effect, unless it is keyless and has its own, as FLUSHALL
+  // does.
   const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
   if (changes.empty() && (has_keys || spec.effect == nullptr)) return;
   EffectWriter out(db.index(), list);

@@ -1,6 +1,6 @@
 // Translates an applied write into commands that have the same effect on a Redis replica
-// (clients/replicas/feed.h). Forwarding the write itself may not work: it can depend on the time and the random seed of
-// its log entry, or be unknown to Redis 7.0.
+// (clients/replicas/feed.h). Forwarding the write itself may not work: it can depend on the time
+// and the random seed of its log entry, or be unknown to Redis 7.0.
 #pragma once
 
 #include <cstddef>
@@ -43,8 +43,8 @@ class EffectList {
   int last_db_ = 0;
 };
 
-// Appends to `list` the commands that Redis replicas get for the write in `db.access().cause`. That write has just been
-// applied, and its stripes are still held.
+// Appends to `list` the commands that Redis replicas get for the write in `db.access().cause`. That
+// write has just been applied, and its stripes are still held.
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list);
 
 // A command that has just been applied, with its changes.
@@ -97,7 +97,8 @@ void Restore(const AppliedCommand& done, EffectWriter& out);
 
 // --- for handlers whose row has effects::AsNoted ---
 
-// Returns true if a replica feed or a slot migration collects effects. Otherwise NoteEffect does nothing.
+// Returns true if a replica feed or a slot migration collects effects. Otherwise NoteEffect does
+// nothing.
 inline bool WantsEffects(const Context& ctx) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   return cause != nullptr && cause->effects != nullptr;

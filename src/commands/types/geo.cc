@@ -119,8 +119,8 @@ double Middle(uint64_t n, double max) {
   return std::clamp(middle, -max, max);
 }
 
-// Converts a score to geohash bits. ZADD can store any score in the set, so scores outside the 64-bit range are
-// converted as Redis does on x86-64.
+// Converts a score to geohash bits. ZADD can store any score in the set, so scores outside the
+// 64-bit range are converted as Redis does on x86-64.
 uint64_t BitsOf(double score) {
   constexpr double kSignBit = 0x1p63;
   if (score >= -kSignBit && score < kSignBit) {
@@ -182,8 +182,9 @@ Cell::Scores Cell::scores() const {
 
 // --- distances and areas ---
 
-// Selects an implementation of the trigonometric functions. Writes use kPortable, because the last bit of the C
-// library's results can differ between nodes. Reads use kLibrary, which is faster and gives the same results as Redis.
+// Selects an implementation of the trigonometric functions. Writes use kPortable, because the last
+// bit of the C library's results can differ between nodes. Reads use kLibrary, which is faster and
+// gives the same results as Redis.
 enum class Trigonometry : uint8_t { kLibrary, kPortable };
 
 // Measures distances in metres from one place, on a sphere.
@@ -206,8 +207,8 @@ class GeoArea {
   static GeoArea Box(const Place& center, double width_m, double height_m,
                      Trigonometry trigonometry);
 
-  // The polygon's sides are straight lines in longitude and latitude. Its center is the mean of the vertices on the
-  // sphere. There must be at least one vertex.
+  // The polygon's sides are straight lines in longitude and latitude. Its center is the mean of the
+  // vertices on the sphere. There must be at least one vertex.
   static GeoArea Polygon(std::vector<Place> vertices, Trigonometry trigonometry);
 
   // Returns the work that a polygon adds to each DistanceTo, in the units of a Budget.
@@ -252,7 +253,8 @@ double Asin(Trigonometry how, double x) {
   return how == Trigonometry::kLibrary ? std::asin(x) : PortableAsin(x);
 }
 
-// The portable version measures the angle from the nearer axis, because the arcsine is precise only for small angles.
+// The portable version measures the angle from the nearer axis, because the arcsine is precise only
+// for small angles.
 double Atan2(Trigonometry how, double y, double x) {
   if (how == Trigonometry::kLibrary) return std::atan2(y, x);
   const double length = std::sqrt(x * x + y * y);
@@ -359,8 +361,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place) const {
     return Encloses(vertices_, place) ? std::optional(exact_.To(place)) : std::nullopt;
   }
   if (trigonometry_ == Trigonometry::kLibrary) return DistanceTo(place, quick_, trigonometry_, 1);
-  // Rule out distant places with the faster C library first. kSlack covers that library's error: near the antipode, one
-  // wrong bit in a sine causes a relative error of 1e-8 in the distance.
+  // Rule out distant places with the faster C library first. kSlack covers that library's error:
+  // near the antipode, one wrong bit in a sine causes a relative error of 1e-8 in the distance.
   constexpr double kSlack = 1 + 1e-6;
   if (!DistanceTo(place, quick_, Trigonometry::kLibrary, kSlack)) return std::nullopt;
   return DistanceTo(place, exact_, trigonometry_, 1);
@@ -382,7 +384,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place, const DistanceFrom
   return distance_m > half_width_m_ * slack ? std::nullopt : std::optional(distance_m);
 }
 
-// Returns the bounding box. Its width is measured on the side nearer to the pole, which spans more degrees.
+// Returns the bounding box. Its width is measured on the side nearer to the pole, which spans more
+// degrees.
 Cell::Edges GeoArea::edges() const {
   if (!vertices_.empty()) return BoundsOf(vertices_);
   const double north = Degrees(half_height_m_ / kEarthRadiusM);
@@ -426,7 +429,8 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
                          middle.Neighbour(-1, 0).edges().west <= area.west;
     if (!covered) middle = Cell(center_, --depth);
   }
-  // A polygon can be far wider in degrees than its radius suggests, so enlarge the cells until they cover it.
+  // A polygon can be far wider in degrees than its radius suggests, so enlarge the cells until they
+  // cover it.
   while (!vertices_.empty() && depth > 1 && !NeighboursSpan(middle.edges(), area)) {
     middle = Cell(center_, --depth);
   }
@@ -445,7 +449,8 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
   return scores;
 }
 
-// Returns kPortable for calls that run on every node: writes, and the reads of a writing script. These have no session.
+// Returns kPortable for calls that run on every node: writes, and the reads of a writing script.
+// These have no session.
 Trigonometry TrigonometryFor(const Context& ctx) {
   return ctx.session == nullptr ? Trigonometry::kPortable : Trigonometry::kLibrary;
 }
@@ -516,7 +521,8 @@ bool GeoaddChangesNothing(Context& ctx) {
   return !GeoaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// Calls reply(place) for each member that the arguments name, and replies with null for missing ones.
+// Calls reply(place) for each member that the arguments name, and replies with null for missing
+// ones.
 template <typename Reply>
 void ForEachPlace(Context& ctx, bool null_is_array, Reply reply) {
   const Object* object = nullptr;
@@ -637,7 +643,8 @@ bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, F
   return true;
 }
 
-// Returns false after replying with an error if testing the candidates against a polygon would exceed the budget.
+// Returns false after replying with an error if testing the candidates against a polygon would
+// exceed the budget.
 bool AffordsSearch(Context& ctx, const ZsetReader& set, const GeoArea& area) {
   if (area.extra_work() <= kElementWork) return true;
   size_t members = 0;
@@ -662,7 +669,8 @@ void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wa
   }
 }
 
-// Defers the search until the locks are released. It then runs on a snapshot of the cells that cover the area.
+// Defers the search until the locks are released. It then runs on a snapshot of the cells that
+// cover the area.
 void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();

@@ -138,7 +138,8 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Sends replicas the resulting value instead of HINCRBYFLOAT, because their floating-point arithmetic may differ.
+// Sends replicas the resulting value instead of HINCRBYFLOAT, because their floating-point
+// arithmetic may differ.
 void EffectOfHincrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   const std::string_view field = done.args()[2];
   const LiveHash hash(done.db, *done.object());
@@ -198,7 +199,8 @@ void Hexists(Context& ctx) {
   ctx.reply.Integer(object && LiveHash(ctx.db, *object).Get(ctx.args[2]));
 }
 
-// Charges a transaction's or script's budget for up to `count_max` expired fields, which a read has to skip.
+// Charges a transaction's or script's budget for up to `count_max` expired fields, which a read has
+// to skip.
 void PayForExpired(Context& ctx, const Object& object, size_t count_max = SIZE_MAX) {
   if (ctx.budget == nullptr) return;
   const size_t expired = LiveHash(ctx.db, object).CountExpired(count_max);
@@ -326,7 +328,8 @@ using OptionParser = FunctionRef<std::string(Args options)>;
 
 // The options of HSETEX or HGETEX.
 struct FieldOptions {
-  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty string.
+  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty
+  // string.
   [[nodiscard]] std::string Parse(Args options);
 
   bool of_hsetex = false;
@@ -347,8 +350,9 @@ std::string FieldOptions::Parse(Args options) {
   return parser.error();
 }
 
-// Parses options from args[begin] on, followed by "FIELDS numfields field...". As in Redis 8, options may also follow
-// the fields. Each field takes `width` arguments, all of which go into *fields.
+// Parses options from args[begin] on, followed by "FIELDS numfields field...". As in Redis 8,
+// options may also follow the fields. Each field takes `width` arguments, all of which go into
+// *fields.
 bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser parse, Args* fields) {
   ArgParser parser(ctx.args, begin);
   size_t options = 0;
@@ -359,7 +363,8 @@ bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser pa
   parser.Require(count > 0 && std::cmp_less_equal(count, parser.rest().size() / width),
                  kWrongFieldCount);
   *fields = parser.Take(static_cast<size_t>(count) * width);
-  // Report a bad option after the fields as a wrong numfields, because Valkey takes it for a surplus field.
+  // Report a bad option after the fields as a wrong numfields, because Valkey takes it for a
+  // surplus field.
   parser.Require(parse(parser.rest()).empty(), kWrongFieldCount);
   return parser.Check(ctx);
 }
@@ -547,7 +552,8 @@ void Hgetex(Context& ctx) {
   }
 }
 
-// Returns the cost of copying all named values except the largest, since a call can name a large field many times.
+// Returns the cost of copying all named values except the largest, since a call can name a large
+// field many times.
 Cost ExcessOfHgetex(const Command&, Args args, const keyspace::Db& db) {
   const Object* const object = db.FindNoTouch(args[1]);
   if (object == nullptr || object->type() != Type::kHash) return {};
@@ -570,7 +576,8 @@ bool MeetsFieldCondition(const Context& ctx, const Object* object, Args pairs,
   return true;
 }
 
-// Handles HSETEX with an expiry in the past: sets the fields and deletes them at once, which raises both events.
+// Handles HSETEX with an expiry in the past: sets the fields and deletes them at once, which raises
+// both events.
 void SetExpiredFields(Context& ctx, Args pairs) {
   std::vector<std::string_view> fields;
   for (size_t i = 0; i < pairs.size(); i += 2) fields.push_back(pairs[i]);
@@ -585,7 +592,8 @@ void SetExpiredFields(Context& ctx, Args pairs) {
 void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
   HashWriter hash(ctx.db, ctx.args[1]);
   for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
-  // Send replicas a plain HSET unless an expiry is involved, so that those without HSETEX keep working.
+  // Send replicas a plain HSET unless an expiry is involved, so that those without HSETEX keep
+  // working.
   if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
     NoteFields(ctx, "hset", {}, 0, pairs);
   } else if (at_ms == keyspace::kKeepExpiry) {
@@ -617,8 +625,8 @@ void Hsetex(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
-// Implements kExpireFieldsCommand, which the leader's expiry cycle proposes. Checks each key again, because it may have
-// changed, or its slot may have begun to move, since the proposal.
+// Implements kExpireFieldsCommand, which the leader's expiry cycle proposes. Checks each key again,
+// because it may have changed, or its slot may have begun to move, since the proposal.
 void RemoveExpiredFields(Context& ctx) {
   size_t left = kExpiredFieldsMax;
   for (const std::string_view key : ctx.args.subspan(1)) {

@@ -126,8 +126,8 @@ void AppendRun(std::string* out, int value, int length) {
   }
 }
 
-// Visits each run of a sparse value with the index of its first register. Returns false unless the runs
-// cover all registers exactly.
+// Visits each run of a sparse value with the index of its first register. Returns false unless the
+// runs cover all registers exactly.
 bool ForEachRun(std::string_view value, FunctionRef<void(int first, const Run&)> visit) {
   int first = 0;
   for (size_t at = kHllHeaderBytes; at < value.size();) {
@@ -140,7 +140,8 @@ bool ForEachRun(std::string_view value, FunctionRef<void(int first, const Run&)>
   return first == kHllRegisterCount;
 }
 
-// --- the estimate: O. Ertl, New cardinality estimation algorithms for HyperLogLog sketches (2017) ---
+// --- the estimate: O. Ertl, New cardinality estimation algorithms for HyperLogLog sketches (2017)
+// ---
 
 using Histogram = std::array<int, 64>;  // The number of registers with each value.
 
@@ -175,7 +176,8 @@ int64_t Estimate(const Histogram& histogram) {
   for (size_t value = kValueMax - 1; value > 0; --value) sum = (sum + histogram[value]) * 0.5;
   sum += kCount * Sigma(histogram[0] / kCount);
   const double estimate = kAlpha * kCount * kCount / sum;
-  // The estimate overflows only if a client has forged the registers. Redis returns INT64_MIN in that case.
+  // The estimate overflows only if a client has forged the registers. Redis returns INT64_MIN in
+  // that case.
   if (!(estimate < 0x1p63)) return std::numeric_limits<int64_t>::min();
   return std::llround(estimate);
 }
@@ -348,8 +350,9 @@ HllWriter::Result HllWriter::RaiseSparse(HllRegister wanted) {
   return Result::kRaised;
 }
 
-// Merges adjacent runs of equal value, exactly as Redis does, so that the bytes are the same. Takes five steps from
-// `at`, the run before the changed one. Each step either merges two runs or moves on to the next.
+// Merges adjacent runs of equal value, exactly as Redis does, so that the bytes are the same. Takes
+// five steps from `at`, the run before the changed one. Each step either merges two runs or moves
+// on to the next.
 void HllWriter::JoinRuns(size_t at) {
   for (int attempts = 0; attempts < 5 && at < bytes_.size(); ++attempts) {
     const Run run = RunAt(bytes_, at);

@@ -4,9 +4,9 @@
 //   "HYLL"; 1 byte of encoding; 3 zero bytes; the cached count in 8 bytes, little-endian, whose
 //   top bit marks it as outdated; the registers.
 //
-// The dense encoding (0) has 6 bits for each register, starting at the lowest bit of the first byte.
-// The sparse encoding (1) has runs of equal registers: 00nnnnnn and 01nnnnnn nnnnnnnn stand for n+1
-// registers with the value 0, and 1vvvvvnn for n+1 registers with the value v+1.
+// The dense encoding (0) has 6 bits for each register, starting at the lowest bit of the first
+// byte. The sparse encoding (1) has runs of equal registers: 00nnnnnn and 01nnnnnn nnnnnnnn stand
+// for n+1 registers with the value 0, and 1vvvvvnn for n+1 registers with the value v+1.
 //
 // Clients can write any bytes, so every function here is safe for all values that IsHll accepts.
 #pragma once
@@ -52,12 +52,12 @@ std::string DescribeHllRuns(std::string_view value);
 // was already high enough.
 bool RaiseDenseHll(char* value, HllRegister wanted);
 bool WouldRaiseDenseHll(std::string_view value, HllRegister wanted);
-// Returns true if setting `wanted` would change the value, in either encoding. Also returns true if the value is
-// malformed or would become dense.
+// Returns true if setting `wanted` would change the value, in either encoding. Also returns true if
+// the value is malformed or would become dense.
 bool WouldRaiseHll(std::string_view value, HllRegister wanted);
 
-// Edits a private copy of a HyperLogLog, which must be at most kHllBytesMax long. As in Redis, the bytes of a sparse
-// result depend on the order of the changes.
+// Edits a private copy of a HyperLogLog, which must be at most kHllBytesMax long. As in Redis, the
+// bytes of a sparse result depend on the order of the changes.
 class HllWriter {
  public:
   enum class Result : uint8_t { kKept, kRaised, kMalformed };

@@ -35,7 +35,8 @@ struct MoveEnds {
   bool to_last = false;
 };
 
-// Calls write(list, reply). If `much` is set, meaning that the call is slow, defers it with a snapshot of the list.
+// Calls write(list, reply). If `much` is set, meaning that the call is slow, defers it with a
+// snapshot of the list.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
@@ -155,7 +156,8 @@ void Ltrim(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Charges the budget for LREM's search for up to `limit` matching elements. Returns false if no element matches.
+// Charges the budget for LREM's search for up to `limit` matching elements. Returns false if no
+// element matches.
 bool SpendOnRemoval(Context& ctx, const ListReader& list, size_t limit, bool from_end) {
   size_t found = 0;
   size_t compared = list.size();
@@ -204,8 +206,8 @@ void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveE
     ListWriter list(ctx.db, to);
     list.Insert(ends.to_last ? list.size() : 0, element);
   }
-  // If source and target are one list, a push to the head has shifted the element by one. The push comes first so that
-  // such a list never becomes empty, which would drop its time to live.
+  // If source and target are one list, a push to the head has shifted the element by one. The push
+  // comes first so that such a list never becomes empty, which would drop its time to live.
   if (from == to && !ends.to_last) ++position;
   ReportEvents(ctx, {'l', PopName(ends.from_last)});
   ListWriter(ctx.db, from).Erase(position, position + 1);

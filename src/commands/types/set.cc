@@ -43,8 +43,8 @@ void Sadd(Context& ctx) {
   ctx.reply.Integer(added);
 }
 
-// NoOp::answer for SADD (kThere is true) and SREM (kThere is false). SADD changes nothing if the set has all of the
-// members, and SREM if it has none.
+// NoOp::answer for SADD (kThere is true) and SREM (kThere is false). SADD changes nothing if the
+// set has all of the members, and SREM if it has none.
 template <bool kThere>
 bool ChangesNothing(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
@@ -183,7 +183,8 @@ void Smembers(Context& ctx) {
   set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
 }
 
-// A copy of a small set of integers. SRANDMEMBER defers its picks from it, because a client may ask for millions.
+// A copy of a small set of integers. SRANDMEMBER defers its picks from it, because a client may ask
+// for millions.
 struct CopiedMembers {
   std::vector<std::string> members;
 
@@ -385,7 +386,8 @@ void ReplySetResult(Context& ctx) {
   static_cast<void>(bound.Exceeded());
 }
 
-// Adds the members to the target without a temporary copy. The target must not be one of the sources.
+// Adds the members to the target without a temporary copy. The target must not be one of the
+// sources.
 template <SetOperation kOperation>
 void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
   ctx.db.Delete(ctx.args[1]);
@@ -441,7 +443,8 @@ uint64_t GrowthOfSetStore(Args args, const keyspace::Db* db) {
   uint64_t bytes = GrowthOfArgs(args.first(2));
   for (const std::string_view key : args.subspan(2)) {
     const Object* const object = db->FindNoTouch(key);
-    // Add kMemberBytesMax per member, because a packed set of integers may need a larger encoding in the result.
+    // Add kMemberBytesMax per member, because a packed set of integers may need a larger encoding
+    // in the result.
     if (object != nullptr && object->type() == Type::kSet) {
       bytes += object->memory_bytes() + SetReader(*object).size() * kMemberBytesMax;
     }

@@ -54,7 +54,8 @@ constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", Reference
                                                            {"delref", ReferencePolicy::kDelete},
                                                            {"acked", ReferencePolicy::kAcked}};
 
-// The entries that one command removes or acknowledges. The command fills this in before it changes the stream.
+// The entries that one command removes or acknowledges. The command fills this in before it changes
+// the stream.
 struct StreamRemoval {
   // The ids to acknowledge, by group name.
   std::map<std::string, std::vector<keyspace::StreamId>> acknowledged;
@@ -98,7 +99,8 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     if (spares_pending) range.to = std::min(range.to, group->last_id);
   });
-  // Scan in windows of doubling size, so that only the pending entries near the trimmed ones are visited.
+  // Scan in windows of doubling size, so that only the pending entries near the trimmed ones are
+  // visited.
   std::vector<StreamId> ids;
   for (range.limit = most; ids.size() < most; range.limit *= 2) {
     std::vector<StreamId> window;
@@ -127,7 +129,8 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
       removal.acknowledged[group.name].push_back(id);
     });
   }
-  // Trim the ids that form a prefix of the stream. The others follow an entry that stays, so delete them one by one.
+  // Trim the ids that form a prefix of the stream. The others follow an entry that stays, so delete
+  // them one by one.
   uint64_t visited = 0;
   stream.ForEach({.limit = ids.size()}, [&](const keyspace::StreamEntry& entry) {
     if (removal.trimmed == visited++ && entry.id == ids[removal.trimmed]) ++removal.trimmed;
@@ -136,7 +139,8 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
   return removal;
 }
 
-// Carries out `removal` on the stream at args[1], and notes the effects for Redis replicas (effects.h).
+// Carries out `removal` on the stream at args[1], and notes the effects for Redis replicas
+// (effects.h).
 void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stream) {
   const std::string_view key = ctx.args[1];
   for (const auto& [name, ids] : removal.acknowledged) {
@@ -184,7 +188,8 @@ std::optional<StreamId> FindMessage(const Context& ctx, const Stream& stream,
   return stream.producers()->Find(producer, message, ShownUnixMs(ctx, ctx.now_ms()));
 }
 
-// Removes a few expired IDMP records. Each write removes more than it can add, so expired records cannot pile up.
+// Removes a few expired IDMP records. Each write removes more than it can add, so expired records
+// cannot pile up.
 void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
   constexpr size_t kRecordsPerWrite = 16;
   if (stream.producers() == nullptr || stream.producers()->record_count() == 0) return;
@@ -351,7 +356,8 @@ AddArgs ParseXadd(ArgParser& parser) {
       break;
     }
   }
-  // IDMP forbids only "ms-*". A full "ms-seq" id is allowed, because Redis replicates such an XADD in that form.
+  // IDMP forbids only "ms-*". A full "ms-seq" id is allowed, because Redis replicates such an XADD
+  // in that form.
   parser.Require(options.producer.empty() || !options.any_seq,
                  "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
   CheckLimit(parser, options);
@@ -367,7 +373,8 @@ AddArgs ParseXtrim(ArgParser& parser) {
   return options;
 }
 
-// Returns the trim that the options ask for. Without LIMIT, an approximate trim removes at most 100 leaves of entries.
+// Returns the trim that the options ask for. Without LIMIT, an approximate trim removes at most 100
+// leaves of entries.
 StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
   constexpr int64_t kLeavesMax = 100;
   constexpr int64_t kEntriesOfUnlimitedLeaves = 10'000;
@@ -385,8 +392,8 @@ StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
 bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId* id) {
   *id = options.id;
   if (options.any_id) {
-    // Use the time of the log entry, which is the same on all nodes. If that is not after the last id, because the
-    // clock was set back or has not advanced, increment the last id instead.
+    // Use the time of the log entry, which is the same on all nodes. If that is not after the last
+    // id, because the clock was set back or has not advanced, increment the last id instead.
     id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.access().ToUnixMs(ctx.now_ms()), 0));
     if (id->ms > last.ms) return true;
     *id = last;
@@ -399,7 +406,8 @@ bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId*
   return *id > last;
 }
 
-// Returns false after replying with an error if the trim uses DELREF or ACKED and the budget is already overdrawn.
+// Returns false after replying with an error if the trim uses DELREF or ACKED and the budget is
+// already overdrawn.
 bool AffordsTrim(Context& ctx, const AddArgs& options) {
   if (!options.regards_groups() || ctx.budget == nullptr || !ctx.budget->overdrawn()) return true;
   RefuseOverBudget(ctx);
@@ -411,14 +419,15 @@ StreamRemoval PlanTrimOf(Context& ctx, const Stream& stream, const AddArgs& opti
                   options.policy.value_or(ReferencePolicy::kKeep));
 }
 
-// CommandSpec::is_short for XADD. Returns false for a trim with DELREF or ACKED, which may visit all pending entries.
+// CommandSpec::is_short for XADD. Returns false for a trim with DELREF or ACKED, which may visit
+// all pending entries.
 bool XaddIgnoresGroups(Args args) {
   ArgParser parser(args, 2);
   return !ParseXadd(parser).regards_groups();
 }
 
-// Adds an entry and trims the stream. Replicas are sent the exact remaining length, because an approximate trim could
-// remove different entries there.
+// Adds an entry and trims the stream. Replicas are sent the exact remaining length, because an
+// approximate trim could remove different entries there.
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);
   RemoveExpiredRecords(ctx, *stream);
@@ -444,7 +453,8 @@ void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   ReportEvents(ctx, {'t', "xadd"}, {'t', stream->size() < untrimmed ? "xtrim" : ""});
 }
 
-// If the call repeats an IDMP message of its producer, replies with the id of the original entry and returns true.
+// If the call repeats an IDMP message of its producer, replies with the id of the original entry
+// and returns true.
 bool AnswersDuplicate(Context& ctx, const Stream& stream, const AddArgs& options) {
   if (options.producer.empty() || !options.any_id) return false;
   const std::optional<StreamId> id = FindMessage(ctx, stream, options.producer, options.message);
@@ -765,7 +775,8 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
-    // Replicas do not get XCFGSET or XIDMPRECORD, which Redis before 8.6 lacks: the handlers note no effects.
+    // Replicas do not get XCFGSET or XIDMPRECORD, which Redis before 8.6 lacks: the handlers note
+    // no effects.
     Spec("xcfgset", Xcfgset, -2, kWrite | kFast, kUpdatesKey,
          {"key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]", "8.6.0",
           "O(N) where N is the number of remembered messages",

@@ -182,7 +182,8 @@ void Xack(Context& ctx) {
 
 // --- XNACK ---
 
-// The effect of XNACK on an entry's delivery count: kSilent decrements it, kFail keeps it, kFatal sets kDeliveriesMax.
+// The effect of XNACK on an entry's delivery count: kSilent decrements it, kFail keeps it, kFatal
+// sets kDeliveriesMax.
 enum class NackMode : uint8_t { kSilent, kFail, kFatal };
 
 struct NackArgs {
@@ -288,7 +289,8 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
       parser.Reject("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(parser.Peek())) + "'");
     }
   }
-  // Replace an invalid time by now, rather than fail: a client's clock may be ahead of the cluster's.
+  // Replace an invalid time by now, rather than fail: a client's clock may be ahead of the
+  // cluster's.
   if (claim->delivered_ms < 0 || claim->delivered_ms > now_ms) claim->delivered_ms = now_ms;
   return parser.Check(ctx);
 }
@@ -659,7 +661,8 @@ void ReplyProducers(ReplyWriter& reply, const keyspace::StreamProducers& produce
   ReplyNumber(reply, "iids-duplicates", static_cast<int64_t>(producers.duplicates));
 }
 
-// Implements XINFO STREAM. Replies as Valkey does, and adds the fields of Redis 8 only if the stream uses its features.
+// Implements XINFO STREAM. Replies as Valkey does, and adds the fields of Redis 8 only if the
+// stream uses its features.
 void InfoStream(Context& ctx) {
   const Stream* found = nullptr;
   if (!FindStreamToDescribe(ctx, &found)) return;

@@ -37,7 +37,8 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
-// An XREADGROUP that finds no entries goes into the log, to update its consumer's seen time, only once per this period.
+// An XREADGROUP that finds no entries goes into the log, to update its consumer's seen time, only
+// once per this period.
 constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
@@ -74,8 +75,8 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
-  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, even in
-  // Blocking::ready, which no budget limits.
+  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, even
+  // in Blocking::ready, which no budget limits.
   if (read->claim_idle_ms) {
     const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
                                                                     read->keys.end());
@@ -263,7 +264,8 @@ struct StreamResult {
 
 // --- XREADGROUP ---
 
-// Implements CLAIM: assigns to the consumer the entries released by XNACK, and then those that have been idle longest.
+// Implements CLAIM: assigns to the consumer the entries released by XNACK, and then those that have
+// been idle longest.
 std::vector<ClaimedEntry> ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
                                     const Stream& stream, StreamGroup& group,
                                     const SeenConsumer& seen) {
@@ -410,8 +412,8 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// NoOp::answer for XREADGROUP. Answers a call that has nothing to do without the log, so that an idle consumer's
-// polling costs at most one log entry a second.
+// NoOp::answer for XREADGROUP. Answers a call that has nothing to do without the log, so that an
+// idle consumer's polling costs at most one log entry a second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
@@ -460,8 +462,9 @@ size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
 
-// Clients that block on a group wait in one of two queues, because only those with CLAIM can take an entry that XNACK
-// has released. The name of a queue is one of these bytes, followed by the group's name.
+// Clients that block on a group wait in one of two queues, because only those with CLAIM can take
+// an entry that XNACK has released. The name of a queue is one of these bytes, followed by the
+// group's name.
 constexpr char kClaimingQueue = 'c';
 constexpr char kPlainQueue = 'p';
 
@@ -470,7 +473,8 @@ std::string QueueOfGroup(Args args) {
   return (read.claim_idle_ms ? kClaimingQueue : kPlainQueue) + std::string(read.group);
 }
 
-// Blocking::servable for XREADGROUP. Wakes one client at a time, since each may take all available entries.
+// Blocking::servable for XREADGROUP. Wakes one client at a time, since each may take all available
+// entries.
 size_t GroupReaders(const Object& object, std::string_view queue) {
   const Stream& stream = StreamOf(object);
   const StreamGroup* const group = stream.FindGroup(queue.substr(1));
@@ -507,7 +511,8 @@ uint64_t LastId(const Object& stream) {
   return id.ms * 0x9e3779b97f4a7c15ULL + id.seq;
 }
 
-// Replaces each "$" of XREAD by the stream's current last id, so that retries wait for entries after that same id.
+// Replaces each "$" of XREAD by the stream's current last id, so that retries wait for entries
+// after that same id.
 std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   std::vector<std::string> concrete(args.begin(), args.end());
   const ReadArgs read = ParseRead(args, /*grouped=*/false);

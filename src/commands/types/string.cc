@@ -32,8 +32,8 @@ using resp::ReplyWriter;
 
 // --- whole values ---
 
-// Replies with the value or null. Returns false if the key holds another type, or if the read must run again on a
-// worker (see ReplyString).
+// Replies with the value or null. Returns false if the key holds another type, or if the read must
+// run again on a worker (see ReplyString).
 bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   if (*object == nullptr) {
@@ -44,7 +44,8 @@ bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   return ReplyString(ctx, **object, budget);
 }
 
-// Stores the value with the expiry `at_ms`. If that time has passed, stores nothing and expires the old value.
+// Stores the value with the expiry `at_ms`. If that time has passed, stores nothing and expires the
+// old value.
 void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_t at_ms) {
   if (at_ms != kNoExpiry && at_ms <= ctx.now_ms()) {
     ctx.db.SetExpiry(key, at_ms);
@@ -100,7 +101,8 @@ struct ValueOptions {
   std::string_view operand;  // The argument of IFEQ, IFNE, IFDEQ or IFDNE.
 };
 
-// Parses the options of `command`. Goes on after an error, because ACL must see GET even in a malformed call.
+// Parses the options of `command`. Goes on after an error, because ACL must see GET even in a
+// malformed call.
 ValueOptions ParseValueOptions(ArgParser& parser, OptionsOf command) {
   static constexpr Keyword<bool> kConditions[] = {{"nx", false}, {"xx", true}};
   const bool is_set = command == OptionsOf::kSet;
@@ -183,12 +185,14 @@ void Set(Context& ctx) {
 
 bool HasCondition(Args args) { return args.size() > 3 && SetOptions(args).must_exist.has_value(); }
 
-// Returns false for IFDEQ and IFDNE, which hash the whole stored string and so are too slow for a net loop.
+// Returns false for IFDEQ and IFDNE, which hash the whole stored string and so are too slow for a
+// net loop.
 bool SetNeedsNoDigest(Args args) {
   return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
 
-// Returns the key flags of SET. As in Redis, the option GET needs read permission even in a malformed call.
+// Returns the key flags of SET. As in Redis, the option GET needs read permission even in a
+// malformed call.
 uint16_t KeyFlagsOfSet(Args args) {
   const char* const operand = SetOptions(args).operand.data();
   const bool gets =
@@ -198,8 +202,8 @@ uint16_t KeyFlagsOfSet(Args args) {
   return gets ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
 }
 
-// Sends replicas the resulting string if SET has an expiry, which must become absolute, or a comparison such as
-// IFEQ, which they may not know.
+// Sends replicas the resulting string if SET has an expiry, which must become absolute, or a
+// comparison such as IFEQ, which they may not know.
 void EffectOfSet(const AppliedCommand& done, EffectWriter& out) {
   const ValueOptions options = SetOptions(done.args());
   const bool translated = options.expiry.unit || options.comparison;
@@ -429,7 +433,8 @@ void Getrange(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Bulk("");
   const auto length = static_cast<int64_t>(StringLength(*object));
-  // Clamp a negative index that reaches before the string to 0. Unlike in LRANGE, this also applies to `end`.
+  // Clamp a negative index that reaches before the string to 0. Unlike in LRANGE, this also applies
+  // to `end`.
   if (start < 0) start = std::max<int64_t>(start + length, 0);
   if (end < 0) end = std::max<int64_t>(end + length, 0);
   end = std::min(end, length - 1);
@@ -535,7 +540,8 @@ void Incrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Sends replicas the resulting value instead of INCRBYFLOAT, because their floating-point arithmetic may differ.
+// Sends replicas the resulting value instead of INCRBYFLOAT, because their floating-point
+// arithmetic may differ.
 void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   StringScratch scratch;
   out.Add({"set", done.key(), StringBytes(*done.object(), scratch), "KEEPTTL"});
@@ -546,7 +552,8 @@ constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- INCREX ---
 
-// The arithmetic of INCREX BYINT. It uses 128 bits, so a sum that overflows int64_t is just a result out of bounds.
+// The arithmetic of INCREX BYINT. It uses 128 bits, so a sum that overflows int64_t is just a
+// result out of bounds.
 struct IntegerCounter {
   using Number = __int128;
   static constexpr std::string_view kMalformed = " is not an integer or out of range";
@@ -597,7 +604,8 @@ struct IncrexOptions {
   bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
 };
 
-// Parses `text`, or returns `otherwise` if it is absent. `name` names the argument in the error message.
+// Parses `text`, or returns `otherwise` if it is absent. `name` names the argument in the error
+// message.
 template <typename Counter>
 typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::string_view> text,
                                      std::string_view name,
@@ -608,8 +616,8 @@ typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::strin
   return otherwise;
 }
 
-// Parses the options of INCREX, none of which may repeat. LBOUND and UBOUND stay text, because a later
-// BYFLOAT decides their type.
+// Parses the options of INCREX, none of which may repeat. LBOUND and UBOUND stay text, because a
+// later BYFLOAT decides their type.
 IncrexOptions ParseIncrex(ArgParser& parser) {
   IncrexOptions options;
   const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
@@ -704,7 +712,8 @@ void Increx(Context& ctx) {
 // keeps only two of its rows. Walking back from the end needs just one bit for each cell: whether
 // the path went up or left.
 
-// The most table cells that LCS computes under the stripe locks. A deferred LCS pauses after this many.
+// The most table cells that LCS computes under the stripe locks. A deferred LCS pauses after this
+// many.
 constexpr size_t kCellsAtOnce = 64 << 10;
 
 // A run of bytes that both strings share. The positions are inclusive.
@@ -798,8 +807,9 @@ bool ParseLcsOptions(Context& ctx, LcsOptions* options) {
   return parser.Check(ctx);
 }
 
-// Returns false after replying with an error if Redis would refuse the LCS: its table, at four bytes a cell, must not
-// exceed proto-max-bulk-len. Kiwi needs less memory, but keeps that limit because it also bounds the time.
+// Returns false after replying with an error if Redis would refuse the LCS: its table, at four
+// bytes a cell, must not exceed proto-max-bulk-len. Kiwi needs less memory, but keeps that limit
+// because it also bounds the time.
 bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
   const auto cells = static_cast<unsigned __int128>(a_size + 1) * (b_size + 1);
   if (cells * 4 <= static_cast<unsigned __int128>(MaxStringBytes(ctx))) return true;

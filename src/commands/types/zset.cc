@@ -115,8 +115,8 @@ RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
   const auto count_below = [&](const Bound& bound, bool and_equal) {
     if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
     if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
-    // Do a binary search by rank instead of descending the tree. If scores differ, members are not in lexical order,
-    // and the result of a descent would depend on the tree's layout.
+    // Do a binary search by rank instead of descending the tree. If scores differ, members are not
+    // in lexical order, and the result of a descent would depend on the tree's layout.
     size_t begin = 0;
     size_t end = set.size();
     while (begin < end) {
@@ -231,7 +231,8 @@ bool ZaddChangesNothing(Context& ctx) {
   return !ZaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// NoOp::possible for ZADD: returns true if the call has an option. A plain ZADD is too rarely a no-op to check.
+// NoOp::possible for ZADD: returns true if the call has an option. A plain ZADD is too rarely a
+// no-op to check.
 bool HasOption(Args args) {
   ArgParser parser(args, 2);
   ParseAddOptions(parser);
@@ -537,8 +538,8 @@ struct RangeOptions {
   int64_t count = -1;
 };
 
-// Says whether options such as REV and BYSCORE select the order and kind of a range (ZRANGE), or the command's name
-// implies both (ZREVRANGEBYSCORE).
+// Says whether options such as REV and BYSCORE select the order and kind of a range (ZRANGE), or
+// the command's name implies both (ZREVRANGEBYSCORE).
 enum class Choice : uint8_t { kArguments, kImplied };
 
 // Adds the parsed options to those that the command implies.

@@ -53,8 +53,8 @@ class Source {
   bool Has(std::string_view member) const {
     return set_ ? set_->Contains(member) : sorted_ && sorted_->Score(member).has_value();
   }
-  // Returns the member's weighted score, or nullopt if it is missing. As in Redis, infinity times 0 yields NaN here.
-  // AggregateScores turns a NaN sum into 0, and ignores the NaN for MIN and MAX.
+  // Returns the member's weighted score, or nullopt if it is missing. As in Redis, infinity times 0
+  // yields NaN here. AggregateScores turns a NaN sum into 0, and ignores the NaN for MIN and MAX.
   std::optional<double> Score(std::string_view member) const {
     if (set_) return set_->Contains(member) ? std::optional(weight_) : std::nullopt;
     const auto score = sorted_ ? sorted_->Score(member) : std::nullopt;
@@ -99,8 +99,8 @@ double AggregateScores(Aggregate how, double a, double b) {
   return std::isnan(sum) ? 0 : sum;  // Infinities of opposite signs.
 }
 
-// Computes the union, intersection or difference. For the first two, `sources` must be sorted by size, because Redis
-// adds scores in that order and floating-point sums depend on it.
+// Computes the union, intersection or difference. For the first two, `sources` must be sorted by
+// size, because Redis adds scores in that order and floating-point sums depend on it.
 MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
                           const std::vector<Source>& sources) {
   MemberScores result;

@@ -1,7 +1,8 @@
 // A feed brings the keys of one source server to Kiwi, and then its changes.
 //
-// There are two kinds. The replica feed reads the replication stream, and is used wherever the source allows
-// PSYNC. The scan feed needs only ordinary reads. The rest of an import is the same for both.
+// There are two kinds. The replica feed reads the replication stream, and is used wherever the
+// source allows PSYNC. The scan feed needs only ordinary reads. The rest of an import is the same
+// for both.
 #pragma once
 
 #include <atomic>
@@ -27,15 +28,17 @@ inline constexpr int64_t kFeedReportNs = 10'000'000'000;
 
 // The reason that the report gives for each write after a cutover.
 inline constexpr char kLateWrite[] = "the source has executed it after the cutover";
-// Returns the kAborted error for a server whose writes cannot be listed. `what` follows its address.
+// Returns the kAborted error for a server whose writes cannot be listed. `what` follows its
+// address.
 inline Status WritesUnknown(const Address& server, const std::string& what) {
   return {StatusCode::kAborted,
           server.ToString() + " " + what +
               ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
 }
 
-// Returns the kAborted error for a source that a feed has given up on. Even a closed port proves nothing about the
-// writes before it: the server may have dropped the link earlier, or only a tunnel may have ended.
+// Returns the kAborted error for a source that a feed has given up on. Even a closed port proves
+// nothing about the writes before it: the server may have dropped the link earlier, or only a
+// tunnel may have ended.
 inline Status SourceLost(const Status& why) {
   return {StatusCode::kAborted, "the source cannot be reached, so Kiwi may lack its last writes: " +
                                     std::string(why.message())};
@@ -60,8 +63,8 @@ struct FeedContext {
   std::function<void()> keep_alive = {};
 };
 
-// Transfers the data of one source server to Kiwi. Call Copy first. After an error, Kiwi may differ from the source.
-// Not thread-safe.
+// Transfers the data of one source server to Kiwi. Call Copy first. After an error, Kiwi may differ
+// from the source. Not thread-safe.
 class Feed {
  public:
   virtual ~Feed() = default;
@@ -74,24 +77,25 @@ class Feed {
   virtual Status Step(int64_t wait_ms) = 0;
   // Forwards the changes that the feed knows of, and waits until Kiwi has executed them.
   virtual Status CatchUp() = 0;
-  // Works like CatchUp, but also searches for changes that the feed has not been told of, which may mean reading all
-  // keys. If the server takes no writes meanwhile, Kiwi then has all its data.
+  // Works like CatchUp, but also searches for changes that the feed has not been told of, which may
+  // mean reading all keys. If the server takes no writes meanwhile, Kiwi then has all its data.
   virtual Status CatchUpFully() = 0;
   // Reports the writes since the last CatchUpFully instead of forwarding them. Returns kNetwork or
-  // kUnavailable if the list may be incomplete, and a later call may complete it. Only this method and KeepAlive may be called afterwards.
+  // kUnavailable if the list may be incomplete, and a later call may complete it. Only this method
+  // and KeepAlive may be called afterwards.
   virtual Status ReportLateWrites() = 0;
   // Keeps the server from dropping the feed's connection. Does not use the target.
   virtual void KeepAlive() = 0;
 
   // Returns true if Kiwi is less than a second behind, as far as the feed can tell.
   virtual bool close() const = 0;
-  // Returns a counter that rises whenever the feed finds a write. Between two calls of CatchUpFully, it stays the
-  // same if keys have only expired.
+  // Returns a counter that rises whenever the feed finds a write. Between two calls of
+  // CatchUpFully, it stays the same if keys have only expired.
   virtual uint64_t changes() const = 0;
 };
 
-// Sends PSYNC, and waits until the server begins to send its data. Returns null and sets *refusal if the
-// server forbids PSYNC or does not know it.
+// Sends PSYNC, and waits until the server begins to send its data. Returns null and sets *refusal
+// if the server forbids PSYNC or does not know it.
 Result<std::unique_ptr<Feed>> OpenReplicaFeed(const FeedContext& context, std::string* refusal);
 
 std::unique_ptr<Feed> MakeScanFeed(const FeedContext& context, const KeyReadOptions& reads);

@@ -27,8 +27,8 @@ constexpr auto kPongPatience =
 constexpr auto kRolePatience = std::chrono::seconds(15);  // A Sentinel reads INFO every 10 seconds.
 constexpr char kRecordPrefix[] = "fence-";
 constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
-// The lowest safe down-after-milliseconds. It must exceed kHoldMs, because a killed import can leave a Sentinel without
-// replies for that long.
+// The lowest safe down-after-milliseconds. It must exceed kHoldMs, because a killed import can
+// leave a Sentinel without replies for that long.
 constexpr uint64_t kDownAfterMsMin = 5000;
 
 uint64_t DownAfterMs(const client::Value& master) {
@@ -40,23 +40,25 @@ Address AddressOfEntry(const client::Value& entry) {
   return {entry["ip"].text, static_cast<int>(entry["port"].number())};
 }
 
-// Returns the line that records a fenced server in the state file: its address, its id and, for a Sentinel, the
-// master's name.
+// Returns the line that records a fenced server in the state file: its address, its id and, for a
+// Sentinel, the master's name.
 std::string RecordLine(const Member& member, const std::string& master_name = {}) {
   return member.address.ToString() + " " + member.identity.id + " " + master_name;
 }
 
-// Erases a server or Sentinel from the records of all cutovers, whichever of its addresses they use.
+// Erases a server or Sentinel from the records of all cutovers, whichever of its addresses they
+// use.
 void Forget(StateFile* record, const std::string& id, const std::string& master_name = {}) {
   record->EraseEverywhere(kRecordPrefix, " " + id + " " + master_name);
 }
 
 bool IsSentinelLine(const std::string& line) { return !line.ends_with(' '); }
 
-// Waits until a Sentinel can return to `down_after_ms` without taking a running master for dead. The Sentinel compares
-// that setting with the age of its oldest unanswered PING, which may be as old as the pause, and with the time for
-// which the master has reported the role of a replica, as it does while it replicates Kiwi. Any flag besides "master"
-// shows another problem, such as a lost connection or a failover.
+// Waits until a Sentinel can return to `down_after_ms` without taking a running master for dead.
+// The Sentinel compares that setting with the age of its oldest unanswered PING, which may be as
+// old as the pause, and with the time for which the master has reported the role of a replica, as
+// it does while it replicates Kiwi. Any flag besides "master" shows another problem, such as a lost
+// connection or a failover.
 Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
                           uint64_t down_after_ms) {
   const auto begin = std::chrono::steady_clock::now();
@@ -143,8 +145,8 @@ size_t Sentinels::CountProcesses() const {
   return ids.size();
 }
 
-// Adds the Sentinel that sent this __sentinel__:hello message. The fields are host, port, id, epoch, and the master's
-// name, host, port and epoch.
+// Adds the Sentinel that sent this __sentinel__:hello message. The fields are host, port, id,
+// epoch, and the master's name, host, port and epoch.
 void Sentinels::NoteHello(const std::string& hello) {
   std::vector<std::string> fields;
   std::istringstream text(hello);
@@ -285,14 +287,14 @@ using client::Value;
 constexpr auto kRenewPeriod = std::chrono::milliseconds(500);
 constexpr int64_t kCommitMs = int64_t{24} * 3600 * 1000;
 
-// Returns true for the names of a Sentinel's command and Pub/Sub connections. Both count, so that the Sentinel is still
-// seen while its command connection is closed.
+// Returns true for the names of a Sentinel's command and Pub/Sub connections. Both count, so that
+// the Sentinel is still seen while its command connection is closed.
 bool IsSentinelConnection(const std::string& name) {
   return name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"));
 }
 
-// Returns a unique key for a member: its id or, for a replica, its address, because all replicas of a master share one
-// replication id.
+// Returns a unique key for a member: its id or, for a replica, its address, because all replicas of
+// a master share one replication id.
 std::string MemberKey(const Member& member) {
   const bool shared = member.identity.kind == ServerIdentity::Kind::kStream;
   return shared ? member.address.ToString() : member.identity.id;
@@ -389,8 +391,8 @@ class SourceFence::Guard {
   Status Pause() KIWI_REQUIRES(mu_) {
     int64_t ms = fence_->pause_ms_;
     const bool committed = ms == kCommitMs;
-    // Do not pause a replica before Commit: a paused replica stops applying its master's stream, and could not catch
-    // up.
+    // Do not pause a replica before Commit: a paused replica stops applying its master's stream,
+    // and could not catch up.
     if (was_replica_ && !streamed_ && !committed) ms = 0;
     KIWI_RETURN_IF_ERROR(AskLocked({"CLIENT", "PAUSE", std::to_string(ms), "WRITE"}).status());
     KIWI_ASSIGN_OR_RETURN(Value info, AskLocked({"INFO"}));
@@ -403,9 +405,10 @@ class SourceFence::Guard {
     return {};
   }
 
-  // Lists the server's clients, and kills the Sentinel connections that the pause has blocked. A Sentinel sends PUBLISH
-  // and PING over one connection. The pause blocks PUBLISH, so PING gets no reply, and the Sentinel would start a
-  // failover. Once killed, it reconnects within a second and begins with a PING.
+  // Lists the server's clients, and kills the Sentinel connections that the pause has blocked. A
+  // Sentinel sends PUBLISH and PING over one connection. The pause blocks PUBLISH, so PING gets no
+  // reply, and the Sentinel would start a failover. Once killed, it reconnects within a second and
+  // begins with a PING.
   Status ReadClients() KIWI_REQUIRES(mu_) {
     KIWI_ASSIGN_OR_RETURN(const Value list, AskLocked({"CLIENT", "LIST"}));
     state_.clients.clear();
@@ -456,8 +459,8 @@ Status SourceFence::Survey(std::deque<SourceServer>& sources) {
   guards_.clear();
   run_ids_.clear();
   for (SourceServer& source : sources) {
-    // Pin the guard to the run_id seen on the source's own connection, because behind a load balancer a new connection
-    // could reach another server.
+    // Pin the guard to the run_id seen on the source's own connection, because behind a load
+    // balancer a new connection could reach another server.
     KIWI_ASSIGN_OR_RETURN(const Value info, source.Ask(0, {"INFO", "server"}));
     SourceAddress address = source.address();
     address.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
@@ -517,8 +520,8 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
   return run_id;
 }
 
-// Returns the servers that the guarded server lists. Also records its own ids in run_ids_, so that it is recognized
-// even if other servers list it under a wrong address.
+// Returns the servers that the guarded server lists. Also records its own ids in run_ids_, so that
+// it is recognized even if other servers list it under a wrong address.
 Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {
@@ -601,8 +604,8 @@ Status SourceFence::Check() {
   return CheckSentinels();
 }
 
-// A kill at any point leaves a state that Undo reverts: no Sentinel can replace a master that has the long pause, and
-// a server is recorded before its guard's thread can send that pause.
+// A kill at any point leaves a state that Undo reverts: no Sentinel can replace a master that has
+// the long pause, and a server is recorded before its guard's thread can send that pause.
 Status SourceFence::Commit() {
   KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(true));
   for (const std::unique_ptr<Guard>& guard : guards_) record_.Add(guard->record_line());
@@ -640,7 +643,8 @@ Status SourceFence::Recall() {
   return first;
 }
 
-// Outside cluster mode, a cutover records only one tree. A recorded server then stays in it unless it is promoted.
+// Outside cluster mode, a cutover records only one tree. A recorded server then stays in it unless
+// it is promoted.
 bool SourceFence::IsOutsider(const Guard& guard) const {
   if (surveyed_ids_.contains(guard.run_id())) return false;
   const std::string info = guard.info();
@@ -684,7 +688,8 @@ Status SourceFence::Undo() {
   return {StatusCode::kNetwork, "cannot reach the Sentinels that " + record_.path() + " lists"};
 }
 
-// The record can be stale. Sentinels prove that it is, because Check refuses those that still have the delay.
+// The record can be stale. Sentinels prove that it is, because Check refuses those that still have
+// the delay.
 bool SourceFence::HasEarlierCommit() const {
   return sentinels_.empty() &&
          std::ranges::any_of(guards_, [this](const std::unique_ptr<Guard>& guard) {

@@ -1,15 +1,19 @@
 // Stops all servers of an import's source from taking writes (docs/decisions/086).
 //
-// CLIENT PAUSE affects one server, so the fence finds every server that takes writes or could be promoted:
-// the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has two stages.
+// CLIENT PAUSE affects one server, so the fence finds every server that takes writes or could be
+// promoted: the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has two
+// stages.
 //
-// - Hold: the servers that take writes get a pause of a few seconds, which a thread renews. The fence
-//   never lifts this pause, but lets it expire. So an error, a signal and kill -9 have the same effect, and
-//   a longer pause that somebody else has set stays in force.
-// - Commit: the Sentinels are told to wait 24 hours before a failover, and then all servers get a pause as long.
+// - Hold: the servers that take writes get a pause of a few seconds, which a thread renews. The
+// fence
+//   never lifts this pause, but lets it expire. So an error, a signal and kill -9 have the same
+//   effect, and a longer pause that somebody else has set stays in force.
+// - Commit: the Sentinels are told to wait 24 hours before a failover, and then all servers get a
+// pause as long.
 //
-// Commit records each server and Sentinel in a local file before it changes them, and Undo erases it from all such
-// files. So Recall finds those that the master no longer lists, and knows which ones it has missed.
+// Commit records each server and Sentinel in a local file before it changes them, and Undo erases
+// it from all such files. So Recall finds those that the master no longer lists, and knows which
+// ones it has missed.
 #pragma once
 
 #include <atomic>
@@ -29,30 +33,31 @@
 
 namespace kiwi::ctl {
 
-// The Sentinels that watch the source. KIWI_IMPORT_SENTINEL_AUTH holds their password, and they use TLS if
-// the source does. Until Find has found some, the other methods do nothing. Not thread-safe.
+// The Sentinels that watch the source. KIWI_IMPORT_SENTINEL_AUTH holds their password, and they use
+// TLS if the source does. Until Find has found some, the other methods do nothing. Not thread-safe.
 class Sentinels {
  public:
   // `record` is the file that lists the Sentinels changed by DelayFailover.
   Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report);
 
-  // Listens on `master` until `count` Sentinels are known. Each announces itself every two seconds unless the
-  // master is paused. Fails unless all that have announced themselves can be reached.
+  // Listens on `master` until `count` Sentinels are known. Each announces itself every two seconds
+  // unless the master is paused. Fails unless all that have announced themselves can be reached.
   Status Find(const SourceAddress& master, size_t count);
   // Adds a Sentinel that watches the master under this name, unless it is known.
   void Add(const Member& member, const std::string& master_name);
   bool empty() const { return sentinels_.empty(); }
-  // Fails if a Sentinel names another master than the process `run_id`, is replacing it, or would do so
-  // during a pause. Warns of replicas whose run_id is not among `fenced`. With `delayed`, each Sentinel that
-  // answers must have the delay of DelayFailover.
+  // Fails if a Sentinel names another master than the process `run_id`, is replacing it, or would
+  // do so during a pause. Warns of replicas whose run_id is not among `fenced`. With `delayed`,
+  // each Sentinel that answers must have the delay of DelayFailover.
   Status Check(const std::string& run_id, const std::set<std::string>& fenced, bool delayed);
-  // Adds 24 hours to down-after-milliseconds, or subtracts them. Idempotent, and a later run can undo it
-  // without a record of the old value. Subtracts only once the Sentinel sees a healthy master, or the master has
-  // stopped. Returns kUnavailable if neither happens within 15 seconds.
+  // Adds 24 hours to down-after-milliseconds, or subtracts them. Idempotent, and a later run can
+  // undo it without a record of the old value. Subtracts only once the Sentinel sees a healthy
+  // master, or the master has stopped. Returns kUnavailable if neither happens within 15 seconds.
   Status DelayFailover(bool delay);
 
  private:
-  // One Sentinel process and one name under which it watches the master. A process may have several entries.
+  // One Sentinel process and one name under which it watches the master. A process may have several
+  // entries.
   struct Sentinel {
     Member member;
     std::string master_name;
@@ -66,8 +71,9 @@ class Sentinels {
   // Adds the other Sentinels that this one knows, and its other names for the master.
   Status AddPeers(const Sentinel& sentinel, client::Client* client, const client::Value& master);
   Status Visit(const Sentinel& sentinel, const Visitor& visit) const;
-  // Visits the known Sentinels and their peers. Warns of those that are unreachable, and fails if they reach the
-  // quorum, because they could start a failover when they return. Tries all, and returns the first error.
+  // Visits the known Sentinels and their peers. Warns of those that are unreachable, and fails if
+  // they reach the quorum, because they could start a failover when they return. Tries all, and
+  // returns the first error.
   Status VisitAll(const Visitor& visit);
 
   client::ConnectOptions connect_;
@@ -79,8 +85,8 @@ class Sentinels {
 // Duration of the short CLIENT PAUSE that SourceFence::Hold keeps renewing.
 inline constexpr int64_t kHoldMs = 4000;
 
-// Pauses writes on all servers of the source. Runs a thread for each server, so that a slow server does not delay the
-// renewal of the other pauses. Not thread-safe.
+// Pauses writes on all servers of the source. Runs a thread for each server, so that a slow server
+// does not delay the renewal of the other pauses. Not thread-safe.
 class SourceFence {
  public:
   struct Options {
@@ -97,17 +103,20 @@ class SourceFence {
     uint64_t changes = 0;
   };
 
-  // `named` is the source server on the command line. Its address determines the name of the file that records the
-  // paused servers.
+  // `named` is the source server on the command line. Its address determines the name of the file
+  // that records the paused servers.
   SourceFence(const SourceAddress& named, const Options& options, ImportReport* report);
   ~SourceFence();
 
-  // Finds the servers, beginning with those that the import reads, and proves that each can be paused, without
-  // stopping any write. Call it again before Hold, because servers may have come, gone or restarted.
+  // Finds the servers, beginning with those that the import reads, and proves that each can be
+  // paused, without stopping any write. Call it again before Hold, because servers may have come,
+  // gone or restarted.
   Status Survey(std::deque<SourceServer>& sources);
-  // Adds replicas that their master may no longer list, and calls Renew. The next Survey forgets them.
+  // Adds replicas that their master may no longer list, and calls Renew. The next Survey forgets
+  // them.
   Status Include(const std::vector<SourceAddress>& replicas);
-  // Finds the Sentinels, and checks that their failover can be delayed. Takes a few seconds if some are new.
+  // Finds the Sentinels, and checks that their failover can be delayed. Takes a few seconds if some
+  // are new.
   Status SurveySentinels();
   // Pauses writes for kHoldMs, and keeps renewing that pause in the background.
   Status Hold();
@@ -115,26 +124,31 @@ class SourceFence {
   Status Renew();
   // Fails unless the pause is in force everywhere, and no failover has begun since Survey.
   Status Check();
-  // Delays the Sentinels' failover by 24 hours, and pauses writes as long. After an error, call Undo.
+  // Delays the Sentinels' failover by 24 hours, and pauses writes as long. After an error, call
+  // Undo.
   Status Commit();
   // Lets the pause of Hold expire.
   void Release();
 
   // Extends a Survey of one shard to all nodes of its cluster.
   Status IncludeCluster();
-  // Adds the servers and Sentinels that the record lists. Returns the first error, after trying all.
+  // Adds the servers and Sentinels that the record lists. Returns the first error, after trying
+  // all.
   Status Recall();
-  // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed replication tree.
+  // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed
+  // replication tree.
   bool HasOutsiders() const;
   // Excludes those servers from Undo, with a warning for each.
   void DropOutsiders();
-  // Undoes Commit, even that of an earlier run, on all known servers and Sentinels. Returns the first error, after
-  // trying all. Returns kBusy, and changes nothing, if another import of this user keeps one of them paused.
+  // Undoes Commit, even that of an earlier run, on all known servers and Sentinels. Returns the
+  // first error, after trying all. Returns kBusy, and changes nothing, if another import of this
+  // user keeps one of them paused.
   Status Undo();
 
   // Returns true if a Commit on this machine has not been undone.
   bool recorded() const { return !record_.lines().empty(); }
-  // Returns true if such a Commit may still keep one of the known servers paused. Call this after Check.
+  // Returns true if such a Commit may still keep one of the known servers paused. Call this after
+  // Check.
   bool HasEarlierCommit() const;
   // Returns the addresses and run ids of all known servers.
   std::set<std::string> Names() const;

@@ -10,22 +10,23 @@
 namespace kiwi::ctl {
 namespace {
 
-// Held times lie in [kHeldMs, kHeldMs + kHoldableMs), where Lua's doubles are exact. The range contains no
-// power of ten or two, which an application might use for "forever".
+// Held times lie in [kHeldMs, kHeldMs + kHoldableMs), where Lua's doubles are exact. The range
+// contains no power of ten or two, which an application might use for "forever".
 constexpr int64_t kHeldMs = 173'000'000'000'000;
 constexpr int64_t kHoldableMs = 10'000'000'000'000;
 
 enum class Shift : uint8_t { kHold, kRelease };
 
-// All scripts shift times from one range to the other. ARGV[1] and ARGV[2] are the starts of these ranges, and ARGV[3]
-// is their length.
+// All scripts shift times from one range to the other. ARGV[1] and ARGV[2] are the starts of these
+// ranges, and ARGV[3] is their length.
 constexpr char kShiftedLua[] =
     "local function shifted(at) "
     "  at = at - ARGV[1] "
     "  return at >= 0 and at < tonumber(ARGV[3]) and string.format('%.0f', at + ARGV[2]) "
     "end "
     "local count = 0 ";
-// Shifts the expiry times of KEYS. Returns their number and, if ARGV[4] is 1, the keys that are hashes.
+// Shifts the expiry times of KEYS. Returns their number and, if ARGV[4] is 1, the keys that are
+// hashes.
 constexpr char kShiftKeysLua[] =
     "local hashes = {} "
     "for _, key in ipairs(KEYS) do "
@@ -35,8 +36,8 @@ constexpr char kShiftKeysLua[] =
     "end "
     "end "
     "return {count, hashes}";
-// Shifts the times of the hash fields in the HSCAN page at cursor ARGV[4]. Returns their number and the next
-// cursor.
+// Shifts the times of the hash fields in the HSCAN page at cursor ARGV[4]. Returns their number and
+// the next cursor.
 constexpr char kShiftFieldsLua[] =
     "if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return {0, '0'} end "
     "local page = redis.call('HSCAN', KEYS[1], ARGV[4], 'COUNT', 500, 'NOVALUES') "
@@ -56,7 +57,8 @@ constexpr char kChangeHeldLua[] =
 // The form in which a command gives an expiry time.
 enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
 
-// Replaces *text by the held Unix time in milliseconds. Leaves invalid text for the server to refuse.
+// Replaces *text by the held Unix time in milliseconds. Leaves invalid text for the server to
+// refuse.
 void Hold(int64_t now_ms, Unit unit, std::string* text) {
   int64_t time = 0;
   if (!ParseInt64(*text, &time)) return;
@@ -235,7 +237,8 @@ void HoldExpiry(int64_t now_ms, Command* command) {
   if (args.size() < 3) return;
   if (const auto* row = Find(kExpire, args[0]); row != nullptr) {
     Hold(now_ms, row->unit, &args[2]);
-    // Drops GT and LT. The source has checked them, and they could compare a held time with a real one.
+    // Drops GT and LT. The source has checked them, and they could compare a held time with a real
+    // one.
     args = {"PEXPIREAT", std::move(args[1]), std::move(args[2])};
   } else if (row = Find(kExpireFields, args[0]); row != nullptr) {
     Hold(now_ms, row->unit, &args[2]);

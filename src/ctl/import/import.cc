@@ -46,8 +46,9 @@ std::vector<std::string> ManifestsIn(const std::string& folder) {
   return found;
 }
 
-// Returns the files that an AOF manifest lists, in loading order: the base (type b), then the increments (type i).
-// History files (type h) are obsolete. A line reads "file appendonly.aof.1.base.rdb seq 1 type b".
+// Returns the files that an AOF manifest lists, in loading order: the base (type b), then the
+// increments (type i). History files (type h) are obsolete. A line reads "file
+// appendonly.aof.1.base.rdb seq 1 type b".
 Result<std::vector<std::string>> ReadManifest(const std::string& path) {
   std::ifstream in(path);
   if (!in) return CannotRead();
@@ -166,7 +167,8 @@ Result<std::vector<std::string>> ListSourceFiles(const std::string& path) {
   return files.ok() ? files : files.status().WithContext(manifest);
 }
 
-// Returns true if a manifest beside the file lists it among others, so it holds only a part of the data.
+// Returns true if a manifest beside the file lists it among others, so it holds only a part of the
+// data.
 bool IsPartOfAof(const std::string& path) {
   const std::string file = storage::AbsolutePath(path);
   return std::ranges::any_of(
@@ -182,8 +184,8 @@ Result<bool> ReadSourceFile(const std::string& path, const SourceFileVisitor& vi
   PeekableFile file(path);
   if (!file.is_open()) return CannotRead();
   KIWI_ASSIGN_OR_RETURN(const std::string first, file.Peek(1));
-  // An empty .aof file is valid, because Redis creates it before the first command. Any other empty file is read as an
-  // RDB file, and so is reported as damaged.
+  // An empty .aof file is valid, because Redis creates it before the first command. Any other empty
+  // file is read as an RDB file, and so is reported as damaged.
   const bool commands_only = first.empty() ? path.ends_with(".aof") : first == "*" || first == "#";
   if (!commands_only) KIWI_RETURN_IF_ERROR(ReadRdbPart(&file, visitor));
   return ReadCommands(&file, visitor);
@@ -191,8 +193,8 @@ Result<bool> ReadSourceFile(const std::string& path, const SourceFileVisitor& vi
 
 // --- Importing files ---
 
-// Imports an RDB file, an AOF, or the folder of an AOF. A first pass checks the files before the cluster
-// changes. A pipe cannot be read twice, so it skips that pass.
+// Imports an RDB file, an AOF, or the folder of an AOF. A first pass checks the files before the
+// cluster changes. A pipe cannot be read twice, so it skips that pass.
 class FileImport {
  public:
   FileImport(const ImportOptions& options, ImportTarget* target, ImportReport* report)
@@ -216,8 +218,8 @@ class FileImport {
   }
 
  private:
-  // Reads a file without importing it, to fill needs_ and to find what cannot be imported. With --keep-going it reports
-  // nothing, because Load finds and reports the same problems.
+  // Reads a file without importing it, to fill needs_ and to find what cannot be imported. With
+  // --keep-going it reports nothing, because Load finds and reports the same problems.
   Status Survey(const std::string& file) {
     if (storage::Exists(file) && !storage::IsRegularFile(file)) {
       needs_.replays = true;
@@ -264,7 +266,8 @@ class FileImport {
     return {};
   }
 
-  // Fails if Kiwi already has keys, because replayed commands such as INCR, RPUSH or FLUSHALL would damage them.
+  // Fails if Kiwi already has keys, because replayed commands such as INCR, RPUSH or FLUSHALL would
+  // damage them.
   Status CheckEmpty() const {
     if (target_->starts_empty()) return {};
     return {StatusCode::kInvalidArgument,

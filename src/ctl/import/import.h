@@ -1,5 +1,5 @@
-// `kiwi-ctl import`: copies all data of Redis or Valkey into a cluster, from its files or from the running
-// server (docs/guides/migrate.md, docs/decisions/062).
+// `kiwi-ctl import`: copies all data of Redis or Valkey into a cluster, from its files or from the
+// running server (docs/guides/migrate.md, docs/decisions/062).
 #pragma once
 
 #include <atomic>
@@ -36,8 +36,8 @@ struct ImportSignals {
   std::atomic<bool> cut_over{false};  // SIGUSR1
 };
 
-// Installs signal handlers and runs the import. Returns the exit code: 0 if everything has arrived, 1 if the
-// import failed or skipped something, and 2 if it is unknown what has arrived.
+// Installs signal handlers and runs the import. Returns the exit code: 0 if everything has arrived,
+// 1 if the import failed or skipped something, and 2 if it is unknown what has arrived.
 int Import(const ImportOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -110,7 +110,8 @@ void AddScores(rdb::DecodedValue* value, std::vector<std::string>* parts) {
   }
 }
 
-// Replaces a HyperLogLog by its raw registers, because servers may store the same one as sparse or dense.
+// Replaces a HyperLogLog by its raw registers, because servers may store the same one as sparse or
+// dense.
 void NormalizeHll(std::string* text) {
   commands::HllRegisters registers = {};
   if (!commands::IsHll(*text) || !commands::MergeHll(*text, &registers)) return;
@@ -160,8 +161,8 @@ Status ReadRefused(const Command& command, const client::Value& reply) {
   return {StatusCode::kInvalidArgument, command[0] + " was refused: " + reply.text};
 }
 
-// Returns true if DUMP was refused or its payload cannot be decoded, so that ordinary reads are worth trying. Other
-// errors, such as MOVED, would hit those reads as well.
+// Returns true if DUMP was refused or its payload cannot be decoded, so that ordinary reads are
+// worth trying. Other errors, such as MOVED, would hit those reads as well.
 bool IsUnusableDump(const client::Value& reply) {
   if (reply.error) return IsError(reply, {"ERR", "NOPERM"});
   rdb::DecodedValue value;
@@ -174,7 +175,8 @@ bool IsEmptyHashDump(std::string_view payload) {
          IsEmptyHash(payload.substr(0, payload.size() - kTrailerBytes));
 }
 
-// Returns the command that reads a whole value of this TYPE, or an empty one. Kvrocks has a type for bitmaps.
+// Returns the command that reads a whole value of this TYPE, or an empty one. Kvrocks has a type
+// for bitmaps.
 Command WholeValueRead(const std::string& type, const std::string& key) {
   if (type == "string" || type == "bitmap") return {"GET", key};
   if (type == "list") return {"LRANGE", key, "0", "-1"};
@@ -185,8 +187,9 @@ Command WholeValueRead(const std::string& type, const std::string& key) {
   return {};
 }
 
-// Reads the durations again while the server answers too slowly to tell when they began. `replies` has the same number
-// of replies for each key, of which PTTL's is the first. `asked_ms` is the Unix time of their request.
+// Reads the durations again while the server answers too slowly to tell when they began. `replies`
+// has the same number of replies for each key, of which PTTL's is the first. `asked_ms` is the Unix
+// time of their request.
 Status RefreshDurations(Queryable* server, uint64_t db, const std::vector<std::string>& keys,
                         Clock* clock, int64_t asked_ms, Replies* replies) {
   constexpr int kAttempts = 5;
@@ -241,7 +244,8 @@ struct KeyToRead {
   KeyState* state;
 };
 
-// Builds DUMP payloads from ordinary reads. In the private methods, kInvalidArgument concerns only one key.
+// Builds DUMP payloads from ordinary reads. In the private methods, kInvalidArgument concerns only
+// one key.
 class PlainReader {
  public:
   PlainReader(Queryable* server, uint64_t db, int64_t now_ms)
@@ -434,8 +438,8 @@ std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now
   if (source.payload == kiwi.payload && source.expires_at_ms == kiwi.expires_at_ms) return {};
   Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs, .deleted_pending = old_source};
   std::string difference = DifferenceWithout(source, kiwi, omit);
-  // Two expiry times that count as equal may lie on either side of expiring_by_ms, so that only one is omitted. Compare
-  // again with a later limit before reporting a difference.
+  // Two expiry times that count as equal may lie on either side of expiring_by_ms, so that only one
+  // is omitted. Compare again with a later limit before reporting a difference.
   omit.expiring_by_ms += kExpiryToleranceMs;
   return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
 }

@@ -1,4 +1,5 @@
-// Reads keys as DUMP payloads, and compares them regardless of the encoding and version of each server.
+// Reads keys as DUMP payloads, and compares them regardless of the encoding and version of each
+// server.
 #pragma once
 
 #include <cstdint>
@@ -23,27 +24,29 @@ struct KeyState {
 struct KeyReadOptions {
   bool durations = false;  // The server lacks PEXPIRETIME, as Redis does before 7.0.
   bool dump = true;
-  // Builds the payload from ordinary reads if `dump` is false, or if DUMP fails or returns a foreign format.
+  // Builds the payload from ordinary reads if `dump` is false, or if DUMP fails or returns a
+  // foreign format.
   bool plain_reads = false;
   Clock* clock = nullptr;  // Required for `durations`, and for reads without DUMP.
 };
 
-// Returns one state for each key, with held expiry times released. A time computed from a duration is
-// never too early. The reads are not atomic. Returns kInvalidArgument if the server refuses them.
+// Returns one state for each key, with held expiry times released. A time computed from a duration
+// is never too early. The reads are not atomic. Returns kInvalidArgument if the server refuses
+// them.
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
                                             const std::vector<std::string>& keys,
                                             const KeyReadOptions& options = {});
 
-// Returns true for the RDB encoding of a hash without fields, which a failed HINCRBYFLOAT leaves in Redis 6.2. Such a
-// key counts as missing, as it does when a later version of Redis loads it.
+// Returns true for the RDB encoding of a hash without fields, which a failed HINCRBYFLOAT leaves in
+// Redis 6.2. Such a key counts as missing, as it does when a later version of Redis loads it.
 bool IsEmptyHash(std::string_view body);
 
-// Describes how the key in Kiwi differs from the one in the source, or returns an empty string. Ignores keys
-// and fields that expire within a few seconds, and state that replicas do not get either: a stream's
-// counters, idle times and idle consumers, and the cached size of a HyperLogLog.
+// Describes how the key in Kiwi differs from the one in the source, or returns an empty string.
+// Ignores keys and fields that expire within a few seconds, and state that replicas do not get
+// either: a stream's counters, idle times and idle consumers, and the cached size of a HyperLogLog.
 //
-// `old_source` also ignores pending stream entries whose message is deleted. XCLAIM keeps these before
-// Redis 7.0, and drops them in later versions and in Kiwi.
+// `old_source` also ignores pending stream entries whose message is deleted. XCLAIM keeps these
+// before Redis 7.0, and drops them in later versions and in Kiwi.
 std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
                        bool old_source = false);
 

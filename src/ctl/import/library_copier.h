@@ -11,17 +11,18 @@
 
 namespace kiwi::ctl {
 
-// Tracks the libraries of each server of the source; `server` is its index. Only Copy changes Kiwi. It replaces or
-// deletes only a version that an import has loaded and only this source has, or that the operator has given up, and reports
-// the others. Not thread-safe.
+// Tracks the libraries of each server of the source; `server` is its index. Only Copy changes Kiwi.
+// It replaces or deletes only a version that an import has loaded and only this source has, or that
+// the operator has given up, and reports the others. Not thread-safe.
 class LibraryCopier {
  public:
   LibraryCopier(Queryable* kiwi, ImportReport* report) : kiwi_(kiwi), report_(report) {}
 
-  // Reads the record of earlier imports. Call this first. With `same_source`, the libraries that they have loaded
-  // from `source` count as this import's.
+  // Reads the record of earlier imports. Call this first. With `same_source`, the libraries that
+  // they have loaded from `source` count as this import's.
   void Open(const std::string& cluster_id, const std::string& source, bool same_source);
-  // Lets Copy overwrite Kiwi's present libraries. Returns the newly affected names, which the operator must confirm.
+  // Lets Copy overwrite Kiwi's present libraries. Returns the newly affected names, which the
+  // operator must confirm.
   Result<std::string> AllowOverwrite();
   // Lets Copy load libraries again that were deleted in Kiwi after an earlier import.
   void AllowReload() { reloads_ = true; }

@@ -71,7 +71,8 @@ const std::string* ErrorIn(const Value& reply) {
   return nullptr;
 }
 
-// Converts the error to kUnavailable, because callers would take kNetwork for a broken connection to the source.
+// Converts the error to kUnavailable, because callers would take kNetwork for a broken connection
+// to the source.
 Status Unavailable(const Status& why) {
   return {StatusCode::kUnavailable, "Kiwi takes no writes: " + std::string(why.message())};
 }
@@ -214,7 +215,8 @@ Status Pipeline::Read() {
   Status settled;  // Replies after an error are settled too, so that Abandon can continue.
   for (const Value& reply : replies) {
     const std::string* const error = ErrorIn(reply);
-    // A reply without a request in flight is an error that the server sends before it closes the connection.
+    // A reply without a request in flight is an error that the server sends before it closes the
+    // connection.
     if (written_ == 0)
       return {StatusCode::kInvalidArgument, error != nullptr ? *error : "unexpected reply"};
     Pending& pending = requests_.front();
@@ -246,8 +248,8 @@ Status Pipeline::Settle(Pending pending) {
   return options_.on_answer(pending.request, error);
 }
 
-// With shards, only retries in the same slot count: a shard may refuse one slot while it serves the others, and the
-// order of commands matters only within a slot.
+// With shards, only retries in the same slot count: a shard may refuse one slot while it serves the
+// others, and the order of commands matters only within a slot.
 bool Pipeline::HasOvertaken(const Request& request) const {
   return options_.reroute ? retry_slots_.contains(request.slot) : !retries_.empty();
 }
@@ -257,7 +259,8 @@ Status Pipeline::Recover(const Status& why) {
   if (!why.ok()) {
     const int64_t now_ns = clock_->MonotonicNs();
     const int64_t timeout_ns = options_.cluster.timeout_ms * 1'000'000;
-    // A failure long after the previous one restarts the timeout, even if nothing was sent in between.
+    // A failure long after the previous one restarts the timeout, even if nothing was sent in
+    // between.
     if (failing_since_ns_ == 0 || now_ns - recovered_ns_ > timeout_ns) {
       failing_since_ns_ = now_ns;
       PrintNote(std::string(why.message()) + "; trying again");

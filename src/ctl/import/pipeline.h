@@ -1,5 +1,5 @@
-// Sends the commands of an import to Kiwi, thousands at a time, and retries them after a failover where
-// that is safe.
+// Sends the commands of an import to Kiwi, thousands at a time, and retries them after a failover
+// where that is safe.
 #pragma once
 
 #include <poll.h>
@@ -33,8 +33,8 @@ Result<Replies> AskBySlot(uint64_t db, const std::vector<Command>& commands,
 
 using client::AppendCommand;
 
-// A pipelined connection to the leader of one cluster or shard. After an error, call Abandon before any
-// other method. Not thread-safe.
+// A pipelined connection to the leader of one cluster or shard. After an error, call Abandon before
+// any other method. Not thread-safe.
 class Pipeline final : public Queryable {
  public:
   // One command, or a whole transaction.
@@ -50,39 +50,45 @@ class Pipeline final : public Queryable {
   };
   struct Options {
     ClusterClientOptions cluster;
-    // Receives each answered request and the first error among its replies. Must not use the pipeline.
+    // Receives each answered request and the first error among its replies. Must not use the
+    // pipeline.
     std::function<Status(const Request&, const std::string& error)> on_answer;
     // Called about once a second while the pipeline sends or waits.
     std::function<void()> on_second;
-    // Set only for a shard. Called after each connect with the unanswered requests in order; removes those
-    // that now belong to another shard.
+    // Set only for a shard. Called after each connect with the unanswered requests in order;
+    // removes those that now belong to another shard.
     std::function<void(Client* leader, std::vector<Request>*)> reroute = nullptr;
   };
 
   Pipeline(Options options, Clock* clock);
 
-  // Declares whether later requests may be executed twice and in any order. Repeatable requests are always
-  // resent after a failover. Others are resent only if none can have been executed; otherwise the pipeline
-  // fails with kUnknownOutcome. Call this only while idle().
+  // Declares whether later requests may be executed twice and in any order. Repeatable requests are
+  // always resent after a failover. Others are resent only if none can have been executed;
+  // otherwise the pipeline fails with kUnknownOutcome. Call this only while idle().
   void SetRepeatable(bool repeatable) { repeatable_ = repeatable; }
-  // Returns kInvalidArgument if the server has no such database. Call this before a request selects it.
+  // Returns kInvalidArgument if the server has no such database. Call this before a request selects
+  // it.
   Status CheckDatabase(uint64_t db);
 
-  // Queues a request, whose database must have been checked. The caller pumps while the pipeline is full.
+  // Queues a request, whose database must have been checked. The caller pumps while the pipeline is
+  // full.
   void Push(Request request);
-  // Returns true once enough requests are queued to be worth a call of Pump, so that small commands share a write.
+  // Returns true once enough requests are queued to be worth a call of Pump, so that small commands
+  // share a write.
   bool has_batch() const { return requests_.size() % 256 == 0 || bytes_ >= kBatchBytesMin; }
-  // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect first.
+  // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect
+  // first.
   pollfd Interest() const;
-  // Sends without blocking, waits up to wait_ms for the socket or for input on other_fd, and reads replies.
+  // Sends without blocking, waits up to wait_ms for the socket or for input on other_fd, and reads
+  // replies.
   Status Pump(int64_t wait_ms, int other_fd = -1);
   // Waits for all replies.
   Status Flush();
-  // Waits for all queued requests, then sends `commands` and returns their replies. On a shard, a MOVED reply runs
-  // `reroute` and returns kBusy.
+  // Waits for all queued requests, then sends `commands` and returns their replies. On a shard, a
+  // MOVED reply runs `reroute` and returns kBusy.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Waits briefly for requests in flight, and drops the others. Keeps the connection if possible, because
-  // the password may have changed.
+  // Waits briefly for requests in flight, and drops the others. Keeps the connection if possible,
+  // because the password may have changed.
   void Abandon();
   // Sets the password for later connections.
   void SetPassword(const std::string& password) { options_.cluster.connect.password = password; }
@@ -110,7 +116,8 @@ class Pipeline final : public Queryable {
   Status Settle(Pending pending);
   // Returns true if a request that must precede this one is waiting for a retry.
   bool HasOvertaken(const Request& request) const;
-  // Reconnects and requeues the unanswered requests. Fails if they are not repeatable and may have run.
+  // Reconnects and requeues the unanswered requests. Fails if they are not repeatable and may have
+  // run.
   Status Recover(const Status& why);
 
   Options options_;
@@ -132,11 +139,12 @@ class Pipeline final : public Queryable {
   uint64_t position_ = 0;
 };
 
-// Routes requests by slot to one Pipeline for each shard. Methods without a comment apply the Pipeline
-// method of the same name to all shards. Commands without keys go to the first shard.
+// Routes requests by slot to one Pipeline for each shard. Methods without a comment apply the
+// Pipeline method of the same name to all shards. Commands without keys go to the first shard.
 //
-// All unanswered requests of a slot are in one pipeline, which keeps their order. A slot therefore moves to
-// another pipeline only while its own one reconnects, and its requests move with it. Not thread-safe.
+// All unanswered requests of a slot are in one pipeline, which keeps their order. A slot therefore
+// moves to another pipeline only while its own one reconnects, and its requests move with it. Not
+// thread-safe.
 class ShardedPipeline final : public Queryable {
  public:
   ShardedPipeline(Pipeline::Options options, Clock* clock);
@@ -154,8 +162,8 @@ class ShardedPipeline final : public Queryable {
   Status Flush();
   void Abandon();
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Calls `visit` for each shard. Repeats all visits if slots have migrated meanwhile, because their keys may have been
-  // missed.
+  // Calls `visit` for each shard. Repeats all visits if slots have migrated meanwhile, because
+  // their keys may have been missed.
   Status ForEachPart(const PartVisitor& visit) override;
 
   bool full() const;
@@ -177,7 +185,8 @@ class ShardedPipeline final : public Queryable {
   Pipeline& PipelineOf(int slot) const;
   Result<Topology> Parse(const Result<Value>& status) const;
   void AddPipelines(const Topology& topology);
-  // Asks the leader of `shard` where its slots are now, and passes on the requests of those that have left.
+  // Asks the leader of `shard` where its slots are now, and passes on the requests of those that
+  // have left.
   void Reroute(shards::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
   Result<Ownership> ReadOwnership();
 

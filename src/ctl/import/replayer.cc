@@ -93,8 +93,10 @@ std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes) {
 
 namespace {
 
-// Removes the options of XADD and XTRIM that the source has already applied. Returns false for a duplicate.
-// - LIMIT: the source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only a replica accepts.
+// Removes the options of XADD and XTRIM that the source has already applied. Returns false for a
+// duplicate.
+// - LIMIT: the source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only a replica
+// accepts.
 //   The length already accounts for the limit.
 // - IDMP: the source replaces the id "*", unless the entry is a duplicate.
 // - KEEPREF: the default.
@@ -126,8 +128,8 @@ bool DropStreamOptions(Command* command) {
   return true;
 }
 
-// Removes IFEQ and similar conditions from a SET, because Kiwi does not know all of them. That is safe: the source
-// replicates a SET only if its condition held.
+// Removes IFEQ and similar conditions from a SET, because Kiwi does not know all of them. That is
+// safe: the source replicates a SET only if its condition held.
 void DropSetCondition(Command* command) {
   Command& args = *command;
   for (size_t i = 3; i + 1 < args.size(); ++i) {
@@ -139,8 +141,8 @@ void DropSetCondition(Command* command) {
   }
 }
 
-// Converts hexadecimal scores, which servers before Valkey 9 accept and replicate, to decimal. In ZADD and ZINCRBY,
-// every second argument from the end is a score or an option.
+// Converts hexadecimal scores, which servers before Valkey 9 accept and replicate, to decimal. In
+// ZADD and ZINCRBY, every second argument from the end is a score or an option.
 void MakeScoresDecimal(Command* command) {
   for (size_t size = command->size(); size >= 4; size -= 2) {
     std::string& text = (*command)[size - 2];
@@ -153,12 +155,14 @@ void MakeScoresDecimal(Command* command) {
   }
 }
 
-// Replaces the LREM count INT64_MIN, which only servers before Redis 7.0 accept, by an equivalent valid count.
+// Replaces the LREM count INT64_MIN, which only servers before Redis 7.0 accept, by an equivalent
+// valid count.
 void ClampRemoveCount(Command* command) {
   if ((*command)[2] == std::to_string(INT64_MIN)) (*command)[2] = std::to_string(-INT64_MAX);
 }
 
-// Splits a replicated DEL, UNLINK, MSET or MSETNX into one command for each slot. Returns others unchanged.
+// Splits a replicated DEL, UNLINK, MSET or MSETNX into one command for each slot. Returns others
+// unchanged.
 std::vector<Command> SplitBySlot(Command command) {
   // A source replicates MSETNX only if it has set all keys.
   const bool sets = EqualsLower(command[0], "mset") || EqualsLower(command[0], "msetnx");
@@ -209,7 +213,8 @@ bool TranslateCommand(Command* command) {
   } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
     ClampRemoveCount(command);
   }
-  // Servers before Redis 7.0 replicate SCRIPT FLUSH, which would remove the scripts of Kiwi's own clients.
+  // Servers before Redis 7.0 replicate SCRIPT FLUSH, which would remove the scripts of Kiwi's own
+  // clients.
   if (EqualsLower(args[0], "script") && args.size() > 1 && EqualsLower(args[1], "flush"))
     return false;
   return !EqualsLower(args[0], "ping");

@@ -17,15 +17,16 @@ struct redisReader;
 
 namespace kiwi::ctl {
 
-// Splits a replication stream or an AOF into commands, and counts the replication offset. Not thread-safe.
+// Splits a replication stream or an AOF into commands, and counts the replication offset. Not
+// thread-safe.
 class CommandReader {
  public:
   CommandReader();
 
   // Copies the next bytes of the stream.
   void Feed(std::string_view bytes);
-  // Stores the next command in *args. Returns false if more bytes are needed, and kCorruption if the stream
-  // holds anything but arrays of strings.
+  // Stores the next command in *args. Returns false if more bytes are needed, and kCorruption if
+  // the stream holds anything but arrays of strings.
   Result<bool> Next(std::vector<std::string>* args);
   // Returns the length of the stream up to the end of the last command that Next returned.
   uint64_t bytes() const { return bytes_; }
@@ -60,7 +61,8 @@ class Replayer {
   // Sends a command, or keeps it until its transaction is complete. `position` is where the command
   // ends; see Pipeline::position.
   Status Add(Command command, uint64_t position = 0);
-  // Makes Add fail at FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys from elsewhere.
+  // Makes Add fail at FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys from
+  // elsewhere.
   void ProtectDatabases() { protects_databases_ = true; }
   // Starts again in database `db`, and drops an incomplete transaction.
   void Reset(uint64_t db = 0);

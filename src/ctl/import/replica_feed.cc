@@ -50,13 +50,14 @@ std::vector<std::string> Words(const std::string& line) {
 // The replica's end of a replication link. All methods return kNetwork if the connection breaks.
 class ReplicationStream {
  public:
-  // `on_wait` runs about once a second while the master prepares its data. *stop ends the wait for the data.
+  // `on_wait` runs about once a second while the master prepares its data. *stop ends the wait for
+  // the data.
   ReplicationStream(SourceServer* server, const std::atomic<bool>* stop,
                     std::function<void()> on_wait)
       : server_(server), stop_(stop), on_wait_(std::move(on_wait)) {}
 
-  // Requests all data, which Read then returns as an RDB file. With `only_data`, no commands follow. Sets
-  // *refusal instead if the server will never allow PSYNC.
+  // Requests all data, which Read then returns as an RDB file. With `only_data`, no commands
+  // follow. Sets *refusal instead if the server will never allow PSYNC.
   Status Synchronize(bool only_data, std::string* refusal);
   // Blocks until bytes arrive. They may extend beyond the end of the file.
   Result<size_t> Read(char* out, size_t size);
@@ -65,7 +66,8 @@ class ReplicationStream {
 
   // Takes the next command. Returns false if none has arrived; poll fd() then.
   Result<bool> NextCommand(Command* args);
-  // Reconnects, and continues after the last command. Returns kAborted if the master's backlog is too short.
+  // Reconnects, and continues after the last command. Returns kAborted if the master's backlog is
+  // too short.
   Status Resume();
   // Tells the master that Kiwi has executed the stream up to `offset`.
   void Acknowledge(uint64_t offset);
@@ -235,8 +237,8 @@ void ReplicationStream::Acknowledge(uint64_t offset) {
   (void)client_->Write(ack);  // The next read reports a broken connection.
 }
 
-// Sends nothing in rdb-only mode, where the master closes the connection after the RDB file. A write would then reset
-// the connection, and discard the bytes that have not been read yet.
+// Sends nothing in rdb-only mode, where the master closes the connection after the RDB file. A
+// write would then reset the connection, and discard the bytes that have not been read yet.
 void ReplicationStream::SendNewline() {
   if (!only_data_) (void)client_->Write("\n");
 }
@@ -287,10 +289,12 @@ class ReplicaFeed final : public Feed {
  private:
   // Forwards the commands that have arrived, until the pipeline is full.
   Status ForwardAll();
-  // Fails if the server does not serve this slot. Its key would overwrite or delete the one that clients see.
+  // Fails if the server does not serve this slot. Its key would overwrite or delete the one that
+  // clients see.
   Status CheckSlot(int slot) const;
   Status CountChange(const Command& command);
-  // Returns true if the command deletes only keys or fields that expire about now. Call this before forwarding it.
+  // Returns true if the command deletes only keys or fields that expire about now. Call this before
+  // forwarding it.
   Result<bool> IsExpiry(const Command& command);
   // Acknowledges the position to the source, and prints the lag.
   void Report();
@@ -412,8 +416,9 @@ Status ReplicaFeed::CheckSlot(int slot) const {
               "them there (see docs/guides/migrate.md)"};
 }
 
-// Counts a write in changes_. While quiet_ is set, deletions caused by expiry do not count. Recognizing them costs a
-// round trip to Kiwi, so it is done only while the feed has to prove that the source takes no writes.
+// Counts a write in changes_. While quiet_ is set, deletions caused by expiry do not count.
+// Recognizing them costs a round trip to Kiwi, so it is done only while the feed has to prove that
+// the source takes no writes.
 Status ReplicaFeed::CountChange(const Command& command) {
   if (!ChangesData(command)) return {};
   if (quiet_) {

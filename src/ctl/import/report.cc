@@ -42,8 +42,9 @@ Status ImportReport::StopUnlessKeepGoing() const {
 
 namespace {
 
-// Limits the journal to this many ids (256 MB) beyond the expected keys, because an import can follow for weeks. A full
-// journal ends with kEverything, which stands for all keys; the initial copy is complete by then.
+// Limits the journal to this many ids (256 MB) beyond the expected keys, because an import can
+// follow for weeks. A full journal ends with kEverything, which stands for all keys; the initial
+// copy is complete by then.
 constexpr uint64_t kSpareIds = uint64_t{32} << 20;
 constexpr ImportJournal::Id kEverything = 0;
 
@@ -82,7 +83,8 @@ ServerLocks::ServerLocks(ImportReport* report) : report_(report) {
   file_.Reset(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600));
 }
 
-// Locks one byte of an empty file, at an offset derived from the run_id. The server's address plays no part.
+// Locks one byte of an empty file, at an offset derived from the run_id. The server's address plays
+// no part.
 Status ServerLocks::Lock(const std::string& run_id, Purpose purpose) {
   struct flock range = {};
   range.l_type = purpose == Purpose::kPause ? F_RDLCK : F_WRLCK;

@@ -1,4 +1,5 @@
-// Accounts for an import: the report lists what has not arrived, and local files tell later imports what has.
+// Accounts for an import: the report lists what has not arrived, and local files tell later imports
+// what has.
 #pragma once
 
 #include <cstdint>
@@ -38,12 +39,13 @@ class ImportReport {
   uint64_t missing_ = 0;
 };
 
-// Excludes this user's other imports into the cluster until *lock is closed, or returns kBusy. Only the holder may
-// change Kiwi or the cluster's state files. I/O errors are warnings.
+// Excludes this user's other imports into the cluster until *lock is closed, or returns kBusy. Only
+// the holder may change Kiwi or the cluster's state files. I/O errors are warnings.
 Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, ImportReport* report);
 
-// Prevents this user's --unpause from affecting servers that a running import pauses. Locks last as long as the object, of
-// which a process may have only one. I/O errors are warnings. Not thread-safe.
+// Prevents this user's --unpause from affecting servers that a running import pauses. Locks last as
+// long as the object, of which a process may have only one. I/O errors are warnings. Not
+// thread-safe.
 class ServerLocks {
  public:
   enum class Purpose { kPause, kUnpause };
@@ -58,8 +60,9 @@ class ServerLocks {
   storage::Descriptor file_;
 };
 
-// A set of lines that outlasts the import, in a file beside the journal. The file exists only while it has lines.
-// Each change is durable when its call returns. I/O errors are warnings. Not thread-safe.
+// A set of lines that outlasts the import, in a file beside the journal. The file exists only while
+// it has lines. Each change is durable when its call returns. I/O errors are warnings. Not
+// thread-safe.
 class StateFile {
  public:
   // Reads the file.
@@ -70,7 +73,8 @@ class StateFile {
   void Add(const std::string& line) { AddAll({line}); }
   void AddAll(const std::vector<std::string>& lines);  // Syncs once.
   void Erase(const std::string& line);
-  // Erases the lines that end with `suffix`, here and in all other files whose names start with `prefix`.
+  // Erases the lines that end with `suffix`, here and in all other files whose names start with
+  // `prefix`.
   void EraseEverywhere(std::string_view prefix, std::string_view suffix);
 
  private:
@@ -83,9 +87,9 @@ class StateFile {
 
 // Records in a local file which keys have arrived from one source (docs/decisions/067).
 //
-// A key that Kiwi lacks after an interrupted import either never arrived, or a client has deleted it. The next
-// import must add only the first kind, and only this record tells them apart. The file is a sequence of ids.
-// An import works without it, so I/O errors are warnings. Not thread-safe.
+// A key that Kiwi lacks after an interrupted import either never arrived, or a client has deleted
+// it. The next import must add only the first kind, and only this record tells them apart. The file
+// is a sequence of ids. An import works without it, so I/O errors are warnings. Not thread-safe.
 class ImportJournal {
  public:
   using Id = uint64_t;
@@ -94,11 +98,12 @@ class ImportJournal {
 
   explicit ImportJournal(ImportReport* report) : report_(report) {}
 
-  // Opens the journal of `source`, and reads those of all sources. If `resume` is false, it deletes them instead. The
-  // file holds `expected_keys` ids and a fixed reserve.
+  // Opens the journal of `source`, and reads those of all sources. If `resume` is false, it deletes
+  // them instead. The file holds `expected_keys` ids and a fixed reserve.
   void Open(const std::string& cluster_id, const std::string& source, bool resume,
             uint64_t expected_keys);
-  // Returns true if an earlier import from any source has recorded the key, or has overflowed its journal.
+  // Returns true if an earlier import from any source has recorded the key, or has overflowed its
+  // journal.
   bool MayHaveHad(std::string_view key) const;
   // Works like MayHaveHad, but only for this source.
   bool MayHaveHadFromSource(std::string_view key) const;

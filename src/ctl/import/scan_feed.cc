@@ -1,13 +1,14 @@
-// The feed for sources that refuse PSYNC, such as managed services and Kvrocks (docs/decisions/089).
+// The feed for sources that refuse PSYNC, such as managed services and Kvrocks
+// (docs/decisions/089).
 //
-// It copies whole keys, found by SCAN, and remembers a fingerprint of each. Keyspace notifications name the
-// keys to copy again, but they are only hints: they may be turned off, the connection may drop, and FLUSHALL,
-// SWAPDB and XACK send none. Correctness comes from a rescan, which reads every key, copies those whose
-// fingerprint has changed, and deletes those that are gone. A rescan of a source that takes no writes makes
-// Kiwi equal to it, whichever notifications were lost.
+// It copies whole keys, found by SCAN, and remembers a fingerprint of each. Keyspace notifications
+// name the keys to copy again, but they are only hints: they may be turned off, the connection may
+// drop, and FLUSHALL, SWAPDB and XACK send none. Correctness comes from a rescan, which reads every
+// key, copies those whose fingerprint has changed, and deletes those that are gone. A rescan of a
+// source that takes no writes makes Kiwi equal to it, whichever notifications were lost.
 //
-// Before it overwrites or deletes a key, the feed checks that Kiwi still has the version that the feed wrote.
-// So it reports a client's write in Kiwi, and does not undo it.
+// Before it overwrites or deletes a key, the feed checks that Kiwi still has the version that the
+// feed wrote. So it reports a client's write in Kiwi, and does not undo it.
 #include <poll.h>
 
 #include <algorithm>
@@ -85,7 +86,8 @@ class DirtyKeys {
   void set_lost(bool lost) { lost_ = lost; }
 
  private:
-  // The channel is "__keyevent@DB__:EVENT" with the key as its text, or "__keyspace@DB__:KEY" with the event.
+  // The channel is "__keyevent@DB__:EVENT" with the key as its text, or "__keyspace@DB__:KEY" with
+  // the event.
   void Note(std::string_view channel, std::string text) {
     const size_t begin = channel.find('@') + 1;
     const size_t end = channel.find("__:", begin);
@@ -95,7 +97,8 @@ class DirtyKeys {
     std::string key(channel.substr(end + 3));
     if (channel.starts_with("__keyevent")) key.swap(text);
     if (text == "keymiss") return;  // Reads cause this event, including the feed's own.
-    // Many applications enable only the expired and evicted events, so these do not prove that writes are notified.
+    // Many applications enable only the expired and evicted events, so these do not prove that
+    // writes are notified.
     if (text != "expired" && text != "evicted") heard_ = true;
     if (keys_.size() < kDirtyKeysMax) {
       keys_.emplace(db, std::move(key));
@@ -133,7 +136,8 @@ class ScanFeed final : public Feed {
 
  private:
   using Keys = std::vector<std::string>;
-  // The version of a key that the feed has last written. A default Fingerprint stands for a missing key.
+  // The version of a key that the feed has last written. A default Fingerprint stands for a missing
+  // key.
   struct Fingerprint {
     uint64_t payload_hash = 0;  // Cheap to compare, but changes with the source's encoding.
     KeyDigest digest = {};
@@ -143,8 +147,9 @@ class ScanFeed final : public Feed {
 
   // Repeats `attempt` while it fails with kNetwork, within the limits of feed.h.
   Status Retry(FunctionRef<Status()> attempt);
-  // Returns a text that changes with every write, or an empty one if the server has no such counter. Fails if
-  // the server has restarted or lost its master: it may be empty now, and a rescan would then empty Kiwi too.
+  // Returns a text that changes with every write, or an empty one if the server has no such
+  // counter. Fails if the server has restarted or lost its master: it may be empty now, and a
+  // rescan would then empty Kiwi too.
   Result<std::string> ReadWriteMark();
   // Passes all keys of the server to `visit`, a page at a time.
   Status ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit);
@@ -231,8 +236,8 @@ Result<std::string> ScanFeed::ReadWriteMark() {
                   "without PSYNC, the import needs INFO: " + info.text);
   }
   const auto field = [&info](std::string_view name) { return InfoField(info.text, name); };
-  // Detect a restart or a failover. process_id is included because Kvrocks has no run_id. The role of a Kiwi node is
-  // left out, because the node has the same data in every role.
+  // Detect a restart or a failover. process_id is included because Kvrocks has no run_id. The role
+  // of a Kiwi node is left out, because the node has the same data in every role.
   const std::string process =
       field("run_id") + " " + field("process_id") + (server_->is_kiwi() ? "" : field("role"));
   if (process_.empty()) process_ = process;
@@ -339,7 +344,8 @@ Status ScanFeed::RunRound() {
                         "reading all keys; set notify-keyspace-events to EA if you can");
     KIWI_RETURN_IF_ERROR(Rescan());
     scanned_mark_ = mark;
-    // Rest at least as long as the rescan took, so that rescans load the source for at most half of the time.
+    // Rest at least as long as the rescan took, so that rescans load the source for at most half of
+    // the time.
     const int64_t now_ns = clock_->MonotonicNs();
     next_rescan_ns_ = now_ns + std::max(kRescanRestNsMin, now_ns - updated_ns);
   }
@@ -384,8 +390,8 @@ Status ScanFeed::Verify() {
   KIWI_RETURN_IF_ERROR(UpdateDirtyKeys());
   if (!mark.empty() && mark == verified_mark_) return {};
   KIWI_RETURN_IF_ERROR(Rescan());
-  // Writes can leave all values as they were, such as a push and a pop. Only the counter reveals them. A replica also
-  // counts the keys that its master expires.
+  // Writes can leave all values as they were, such as a push and a pop. Only the counter reveals
+  // them. A replica also counts the keys that its master expires.
   if (verified_ && !is_replica_ && found == changes_ + reported_.size() &&
       WriteCount(mark) > WriteCount(verified_mark_)) {
     ++changes_;
@@ -436,8 +442,8 @@ Status ScanFeed::UpdateAll(const std::set<DbKey>& keys) {
   return {};
 }
 
-// The pipeline may safely repeat and reorder the writes, because each key is written at most once before the Flush at
-// the end of this function.
+// The pipeline may safely repeat and reorder the writes, because each key is written at most once
+// before the Flush at the end of this function.
 Status ScanFeed::Update(uint64_t db, const Keys& keys) {
   KIWI_ASSIGN_OR_RETURN(auto states, ReadKeyStates(server_, db, keys, reads_));
   Keys changed;
@@ -452,9 +458,9 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
       if (payload_hash != 0) copied_[db][keys[i]].scan = scan_;
       continue;
     }
-    // After Verify, copy only keys that a client has written. The import may have released the expiry times by now
-    // (held_expiry.h). A copy would hold the key's time again, and only a copy that counts in changes_ leads to another
-    // release.
+    // After Verify, copy only keys that a client has written. The import may have released the
+    // expiry times by now (held_expiry.h). A copy would hold the key's time again, and only a copy
+    // that counts in changes_ leads to another release.
     if (verified_ && !WasWritten(old, state, DigestOf(state))) continue;
     if (after_cutover_) {
       ReportLate({db, keys[i]});
@@ -513,7 +519,8 @@ void ScanFeed::Record(uint64_t db, const std::string& key, const KeyState& state
   }
 }
 
-// Allows a tolerance for expiry times that were computed from PTTL, because they vary with the latency of the read.
+// Allows a tolerance for expiry times that were computed from PTTL, because they vary with the
+// latency of the read.
 bool ScanFeed::SameExpiry(int64_t a_ms, int64_t b_ms) const {
   if (a_ms == 0 || b_ms == 0 || !reads_.durations) return a_ms == b_ms;
   return std::abs(a_ms - b_ms) <= kExpiryToleranceMs / 2;

@@ -42,18 +42,20 @@ namespace {
 class Comparison {
  public:
   struct Options {
-    // Returns true if a key in Kiwi stems from the source, which must then have it too. If null, the
-    // comparison does not look at the keys that only Kiwi has.
+    // Returns true if a key in Kiwi stems from the source, which must then have it too. If null,
+    // the comparison does not look at the keys that only Kiwi has.
     std::function<bool(const std::string& key)> is_imported;
-    // Skips the keys that fail is_imported. They belong to other sources, and a shard would answer MOVED.
+    // Skips the keys that fail is_imported. They belong to other sources, and a shard would answer
+    // MOVED.
     bool merges = false;
-    // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in Kiwi then
-    // expire later by the import's lag, which the comparison corrects.
+    // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in
+    // Kiwi then expire later by the import's lag, which the comparison corrects.
     KeyReadOptions reads;
     const LibraryCopier* libraries = nullptr;  // Null unless the source lists its libraries.
     // Runs before each page of keys. Its error ends the comparison.
     std::function<Status(uint64_t compared)> on_page;
-    // With `reads.durations`, a key that the source lacks counts as expired if it is due in Kiwi within this time.
+    // With `reads.durations`, a key that the source lacks counts as expired if it is due in Kiwi
+    // within this time.
     int64_t lag_ms_max = 0;
   };
 
@@ -166,8 +168,9 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
   std::vector<std::pair<size_t, int64_t>> corrections;  // Each command's key index and time.
   const int64_t due_ms = clock_->WallMs() + options_.lag_ms_max + kExpiryToleranceMs;
   for (size_t i = 0; i < keys.size(); ++i) {
-    // Treat a key that the source lacks as expired: a paused source hides expired keys, and sends no DEL for them.
-    // Kiwi's time is late by at most the import's lag, so a key with a later time has not expired.
+    // Treat a key that the source lacks as expired: a paused source hides expired keys, and sends
+    // no DEL for them. Kiwi's time is late by at most the import's lag, so a key with a later time
+    // has not expired.
     if (theirs[i].payload.empty() && (*ours)[i].expires_at_ms > due_ms) continue;
     const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
     if (wanted_ms == 0 || (*ours)[i].expires_at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
@@ -204,12 +207,12 @@ Status Comparison::CompareLibraries() {
 
 using Feeds = std::vector<std::unique_ptr<Feed>>;
 
-// Watches the paused source of a cutover while its clients move. A late write is reported and not forwarded,
-// because Kiwi may have a newer value.
+// Watches the paused source of a cutover while its clients move. A late write is reported and not
+// forwarded, because Kiwi may have a newer value.
 class CutoverWatch {
  public:
-  // `fence` must be committed, and Kiwi must have all that `feeds` and `users` have found so far. `users` may be null.
-  // `feeds` has one feed for each server of `source`.
+  // `fence` must be committed, and Kiwi must have all that `feeds` and `users` have found so far.
+  // `users` may be null. `feeds` has one feed for each server of `source`.
   CutoverWatch(SourceCluster* source, const Feeds* feeds, UserCopier* users, SourceFence* fence,
                ImportReport* report, Clock* clock)
       : source_(source),
@@ -219,14 +222,16 @@ class CutoverWatch {
         report_(report),
         clock_(clock) {}
 
-  // Returns once no application is connected to the source, or after one last look once `stop` is set. Without
-  // `wait`, it looks only once. Returns kAborted if the source may have taken writes that it cannot list.
+  // Returns once no application is connected to the source, or after one last look once `stop` is
+  // set. Without `wait`, it looks only once. Returns kAborted if the source may have taken writes
+  // that it cannot list.
   Status Run(bool wait, const std::atomic<bool>& stop);
 
  private:
   // Describes the clients that have not moved yet, or returns an empty string.
   Result<std::string> Look();
-  // Takes the result of a look at a server. Notes a failure that may pass in unwatched_, and returns kAborted for others.
+  // Takes the result of a look at a server. Notes a failure that may pass in unwatched_, and
+  // returns kAborted for others.
   Status NoteLook(const Address& server, const Status& status);
 
   SourceCluster* const source_;
@@ -240,8 +245,8 @@ class CutoverWatch {
 };
 
 constexpr auto kLookPeriod = std::chrono::milliseconds(250);
-// The source must be without clients for this long, because a single check would usually miss a client that connects
-// for each request.
+// The source must be without clients for this long, because a single check would usually miss a
+// client that connects for each request.
 constexpr int64_t kNoClientsNs = 1'000'000'000;
 constexpr int64_t kRemindNs = 10'000'000'000;
 
@@ -457,7 +462,8 @@ Status ServerImport::Run() {
         (source_.several() ? ". Keys of slots that moved meanwhile can be missing too" : "") +
         "; only --follow and --cutover compare");
   }
-  // Release the source now unless the cutover can still succeed, because ImportTarget::End can take minutes.
+  // Release the source now unless the cutover can still succeed, because ImportTarget::End can take
+  // minutes.
   if (paused_ && (!status.ok() || !Arrived())) fence_->Release();
   if (const Status ended = target_->End(); status.ok()) status = ended;
   // A pause does not stop ACL changes.
@@ -468,7 +474,8 @@ Status ServerImport::Run() {
   target_->SetKeepAlive({});
   const bool finished = status.ok() && follows() && Arrived();
   if (finished) {
-    // Replicas may have attached since Check, and the first PSYNC changes a master's replication id.
+    // Replicas may have attached since Check, and the first PSYNC changes a master's replication
+    // id.
     source_names_.merge(replicas_.Names());
     if (fence_) source_names_.merge(fence_->Names());
     target_->RecordMigration(source_names_);
@@ -502,10 +509,12 @@ Status ServerImport::Unpause() {
   if (found.ok()) found = fence_->Survey(source_.servers());
   if (in_cluster_ && !SourceIsShard() && !fence_->States().empty())
     found = fence_->IncludeCluster();
-  // Ignore unreachable servers here: Recall fails for those that the fence's record lists as paused.
+  // Ignore unreachable servers here: Recall fails for those that the fence's record lists as
+  // paused.
   if (fence_->recorded() && found.code() == StatusCode::kNetwork) found = {};
   if (const Status recalled = fence_->Recall(); found.ok()) found = recalled;
-  // Leave the Sentinels alone if no server can be released, or they would fail over from a paused master.
+  // Leave the Sentinels alone if no server can be released, or they would fail over from a paused
+  // master.
   if (fence_->States().empty())
     KIWI_RETURN_IF_ERROR(found.WithContext("the source may still be paused"));
   // Other shards may have had cutovers of their own, and their clients may write to Kiwi.
@@ -809,8 +818,8 @@ Status ServerImport::Pause() {
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
   PrintNote("writes on the source are paused");
   KIWI_RETURN_IF_ERROR(CatchUpFully());
-  // A Kiwi source still commits the writes that it accepted before the pause, so wait until they stop arriving.
-  // CheckNoWrites notices any that come after this loop.
+  // A Kiwi source still commits the writes that it accepted before the pause, so wait until they
+  // stop arriving. CheckNoWrites notices any that come after this loop.
   constexpr int kRoundsMax = 20;
   for (int round = 0; SourceIsKiwi() && round < kRoundsMax; ++round) {
     const uint64_t before = Changes();
@@ -822,7 +831,8 @@ Status ServerImport::Pause() {
   return {};
 }
 
-// Fails if the source takes a write within one second. The comparison alone may be too short to reveal a writer.
+// Fails if the source takes a write within one second. The comparison alone may be too short to
+// reveal a writer.
 Status ServerImport::ObserveQuiet() {
   KIWI_RETURN_IF_ERROR(CatchUpFully());
   final_changes_ = Changes();
@@ -853,13 +863,15 @@ Status ServerImport::Commit() {
   Status status = CheckPauseHeld();
   if (status.ok()) status = CheckNotStopped();
   if (status.ok()) {
-    // Announce the long pause first, so that even kill -9 cannot leave one that the operator does not know of.
+    // Announce the long pause first, so that even kill -9 cannot leave one that the operator does
+    // not know of.
     PrintNote(
         "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
         "import --unpause undoes that");
     const bool paused_before = fence_->HasEarlierCommit();  // Undo would lift its pause too.
     status = CannotFence(fence_->Commit());
-    // Only this check proves the cutover: until now, the pause could lapse and a Sentinel could promote a replica.
+    // Only this check proves the cutover: until now, the pause could lapse and a Sentinel could
+    // promote a replica.
     if (status.ok()) status = CheckPauseHeld();
     if (!status.ok() && (paused_before || !fence_->Undo().ok()))
       PrintNote("a part of the source may stay paused: see --unpause");

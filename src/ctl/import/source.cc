@@ -183,7 +183,8 @@ Result<Replies> SourceServer::AskOnce(uint64_t db, const std::vector<Command>& c
   return replies;
 }
 
-// LINEARIZABLE stays set on the connection, so the later comparison does not read stale data either.
+// LINEARIZABLE stays set on the connection, so the later comparison does not read stale data
+// either.
 Status SourceServer::AwaitCluster() {
   KIWI_ASSIGN_OR_RETURN(const Replies replies,
                         AskAll(0, {{"CLIENT", "CONSISTENCY", "LINEARIZABLE"}, {"DBSIZE"}}));
@@ -361,7 +362,8 @@ Result<std::vector<ListedNode>> ListNodes(SourceServer* server) {
   return ParseClusterNodes(reply.text);
 }
 
-// Returns a text that changes if slots move away from the server and back. `owner` is its master, or itself.
+// Returns a text that changes if slots move away from the server and back. `owner` is its master,
+// or itself.
 Result<std::string> ReadSlotEpoch(SourceServer* server, const ListedNode& owner, bool is_kiwi) {
   if (!is_kiwi) return owner.epoch;
   // Kiwi's config epoch is its term, so use the name of its newest migration.
@@ -376,7 +378,8 @@ Result<std::string> ReadSlotEpoch(SourceServer* server, const ListedNode& owner,
 
 }  // namespace
 
-// With TLS, prefers the node's host name to its IP address, because a certificate usually names the host.
+// With TLS, prefers the node's host name to its IP address, because a certificate usually names the
+// host.
 Member ListedNode::AsMember(bool tls) const {
   const std::string plain = endpoint.substr(0, endpoint.find_first_of("@,"));
   const size_t colon = std::min(plain.rfind(':'), plain.size());
@@ -443,8 +446,9 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
 Status SourceCluster::CheckUnchanged() {
   for (size_t i = 0; i < slots_.size(); ++i) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<ListedNode> nodes, ListNodes(&servers_[i]));
-    // Require each server to be the master of its slots, with two exceptions: a node of Kiwi keeps streaming its
-    // shard's writes after it has lost the leadership, and a single source server may be a replica.
+    // Require each server to be the master of its slots, with two exceptions: a node of Kiwi keeps
+    // streaming its shard's writes after it has lost the leadership, and a single source server may
+    // be a replica.
     const bool must_lead = !is_kiwi_ && several();
     const auto is_right = [&](const ListedNode& node) {
       if (node.slots.empty()) return true;

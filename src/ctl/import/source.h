@@ -30,18 +30,18 @@ struct SourceAddress {
   ServerIdentity identity = {};  // Verified by each connection.
 };
 inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
-// `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the login.
-// Errors repeat no part of the URL.
+// `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the
+// login. Errors repeat no part of the URL.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
 
-// Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the server is
-// not running. Blocks for up to a second for each of the host's addresses.
+// Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the
+// server is not running. Blocks for up to a second for each of the host's addresses.
 bool NobodyListens(const Address& address);
 
 // Returns the value of `name` in a line such as "a=1 b=2", or an empty string.
 std::string NamedValue(const std::string& line, char separator, const std::string& name);
-// Returns the replicas in a reply to INFO. Skips those without a port, such as imports: they serve no clients,
-// and cannot be promoted.
+// Returns the replicas in a reply to INFO. Skips those without a port, such as imports: they serve
+// no clients, and cannot be promoted.
 std::vector<Member> ListReplicas(const std::string& info);
 
 // One running server of the source: Redis, Valkey, Kvrocks or a node of Kiwi. Not thread-safe.
@@ -49,14 +49,14 @@ class SourceServer final : public Queryable {
  public:
   explicit SourceServer(SourceAddress source) : source_(std::move(source)) {}
 
-  // Connects if necessary. Returns kNetwork if the server cannot be reached, and kUnavailable if it keeps
-  // loading, running a script or waiting for a leader.
+  // Connects if necessary. Returns kNetwork if the server cannot be reached, and kUnavailable if it
+  // keeps loading, running a script or waiting for a leader.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Returns a connection for the caller's own use. Hands over that of AskAll if there is one, so that
-  // a plain import needs only one connection.
+  // Returns a connection for the caller's own use. Hands over that of AskAll if there is one, so
+  // that a plain import needs only one connection.
   Result<std::unique_ptr<client::Client>> TakeConnection();
-  // Lets the next call connect again if the server has closed the idle connection for its `timeout`. That may reach
-  // another process, so do not call this in the middle of a scan.
+  // Lets the next call connect again if the server has closed the idle connection for its
+  // `timeout`. That may reach another process, so do not call this in the middle of a scan.
   void DropClosedConnection();
   // Opens an additional connection.
   Result<std::unique_ptr<client::Client>> Connect() const;
@@ -66,16 +66,18 @@ class SourceServer final : public Queryable {
   // connections must reach the same node.
   Result<std::string> RecognizeKiwi();
   bool is_kiwi() const { return is_kiwi_; }
-  // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it cannot.
+  // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it
+  // cannot.
   Status AwaitCluster();
-  // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is a replica.
+  // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is
+  // a replica.
   bool IsReplica(const std::string& info) const;
   // Returns kAborted if this reply to INFO shows a replica that has lost its master.
   Status CheckLink(const std::string& info) const;
 
-  // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with kInvalidArgument if the
-  // server does not report it.
-  // With `stream_id`, returns kUnavailable if the offset belongs to another replication stream.
+  // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with
+  // kInvalidArgument if the server does not report it. With `stream_id`, returns kUnavailable if
+  // the offset belongs to another replication stream.
   Result<uint64_t> MasterOffset(std::string_view stream_id = {});
 
  private:
@@ -87,28 +89,33 @@ class SourceServer final : public Queryable {
   bool is_kiwi_ = false;
 };
 
-// Remembers every server that is ever seen in the source's replication tree, because a promoted replica can take
-// writes that the import does not get. A master's list alone proves nothing: it omits replicas of replicas, forgets
-// a replica that disconnects, and keeps one whose link has died silently.
+// Remembers every server that is ever seen in the source's replication tree, because a promoted
+// replica can take writes that the import does not get. A master's list alone proves nothing: it
+// omits replicas of replicas, forgets a replica that disconnects, and keeps one whose link has died
+// silently.
 //
-// A thread for each server reads its list once a second, so a server that hangs hides no other. Only one thread may
-// call the methods.
+// A thread for each server reads its list once a second, so a server that hangs hides no other.
+// Only one thread may call the methods.
 class ReplicaTracker {
  public:
   ReplicaTracker() = default;
   // Waits for the requests in flight.
   ~ReplicaTracker();
 
-  // Starts to track the tree below `root`, which must outlive the tracker. `info` is its reply to INFO.
+  // Starts to track the tree below `root`, which must outlive the tracker. `info` is its reply to
+  // INFO.
   void Track(SourceServer* root, const std::string& info);
-  // Asks every remembered server, and returns those that are replicas in the tree. Warns of those that cannot be
-  // asked. Returns kAborted if one has left the tree, or is no longer listed and refuses to answer.
+  // Asks every remembered server, and returns those that are replicas in the tree. Warns of those
+  // that cannot be asked. Returns kAborted if one has left the tree, or is no longer listed and
+  // refuses to answer.
   Result<std::vector<SourceAddress>> Verify(ImportReport* report);
-  // Returns the tree's replication ids, the replicas' addresses, and the run ids that Verify has seen.
+  // Returns the tree's replication ids, the replicas' addresses, and the run ids that Verify has
+  // seen.
   std::set<std::string> Names();
 
  private:
-  // Remembers and returns the replicas in a server's reply to INFO. Returns none if the server is outside the tree.
+  // Remembers and returns the replicas in a server's reply to INFO. Returns none if the server is
+  // outside the tree.
   std::vector<Member> Note(const std::string& info, bool is_root) KIWI_REQUIRES(mu_);
   void PollUntilEnd(const SourceAddress& address, bool is_root);
 
@@ -139,20 +146,21 @@ struct ListedNode {
 
 // Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
 Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
-// Returns the slots that a node of a cluster does not attribute to another shard, or all if it refuses CLUSTER NODES.
+// Returns the slots that a node of a cluster does not attribute to another shard, or all if it
+// refuses CLUSTER NODES.
 Result<shards::SlotSet> ReadServedSlots(SourceServer* server);
 
-// The server that the operator has named, or all masters of its cluster. Commands without keys go to the
-// first server. Not thread-safe.
+// The server that the operator has named, or all masters of its cluster. Commands without keys go
+// to the first server. Not thread-safe.
 class SourceCluster final : public Queryable {
  public:
   explicit SourceCluster(const SourceAddress& named) { servers_.emplace_back(named); }
 
-  // Replaces the named server by the masters that have slots, unless it has all keys itself. Call this once,
-  // for a server in cluster mode.
+  // Replaces the named server by the masters that have slots, unless it has all keys itself. Call
+  // this once, for a server in cluster mode.
   Status FindMasters(bool is_kiwi);
-  // Fails if a slot is migrating, is not served, or has another master or epoch than at first. The streams of two masters have no
-  // common order, so a key that has moved may be missing.
+  // Fails if a slot is migrating, is not served, or has another master or epoch than at first. The
+  // streams of two masters have no common order, so a key that has moved may be missing.
   Status CheckUnchanged();
 
   std::deque<SourceServer>& servers() { return servers_; }

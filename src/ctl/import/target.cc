@@ -106,7 +106,8 @@ Status KeyLoader::Flush() {
   return CompareExisting();
 }
 
-// Holds the times of the keys that are equal in Kiwi, because the source may extend them too late for Kiwi.
+// Holds the times of the keys that are equal in Kiwi, because the source may extend them too late
+// for Kiwi.
 Status KeyLoader::HoldEqual(uint64_t db, const Existing& existing) {
   std::vector<std::string> keys;
   std::vector<const KeyState*> wanted;
@@ -245,7 +246,8 @@ bool ImportTarget::NeedsPassword(const std::string& password) const {
   });
 }
 
-// Records the cluster id, and the fingerprint and the followers of a shard, only once although ForEachPart may visit it twice.
+// Records the cluster id, and the fingerprint and the followers of a shard, only once although
+// ForEachPart may visit it twice.
 Status ImportTarget::NoteMembers(Queryable* shard) {
   KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
   if (status.error)
@@ -302,8 +304,8 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   return false;
 }
 
-// --yes does not override this check, because a command from the shell's history or a repeated job already has that
-// flag.
+// --yes does not override this check, because a command from the shell's history or a repeated job
+// already has that flag.
 Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
   const StateFile migrated = MigratedSources();
   const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };
@@ -329,7 +331,8 @@ void ImportTarget::RecordMigration(const std::set<std::string>& names) {
 }
 
 void ImportTarget::Finish() {
-  // A merge cannot use --flush after a rehearsal, so only the journal reveals the keys that the source deletes later.
+  // A merge cannot use --flush after a rehearsal, so only the journal reveals the keys that the
+  // source deletes later.
   const bool may_merge_later = options_.only_this_node && needs_.is_server && !needs_.replays;
   if (begun_ && report_->missing() == 0 && !may_merge_later) journal_.Finish();
   lock_.Reset();
@@ -419,7 +422,8 @@ Status ImportTarget::End() {
   copying_ = false;
   if (!begun_) return {};
   pipeline_.Abandon();
-  // Release the held expiry times. Keys that Kiwi had before may have them too, left by an import that was killed.
+  // Release the held expiry times. Keys that Kiwi had before may have them too, left by an import
+  // that was killed.
   if (needs_.replays || !starts_empty()) KIWI_RETURN_IF_ERROR(ReleaseTimes());
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
   const uint64_t before = SumOfInfos(infos_, "evicted_keys");

@@ -28,9 +28,10 @@ std::string EntryName(const rdb::FileEntry& entry);
 
 // Restores keys in Kiwi.
 //
-// Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it restore a
-// key that an earlier import has brought, because a client may have deleted it since. Both kinds count as
-// imported if they equal the entry, and are reported otherwise. Not thread-safe.
+// Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it
+// restore a key that an earlier import has brought, because a client may have deleted it since.
+// Both kinds count as imported if they equal the entry, and are reported otherwise. Not
+// thread-safe.
 class KeyLoader {
  public:
   struct Options {
@@ -90,35 +91,42 @@ struct ImportNeeds {
   bool replays = false;  // Commands follow the keys.
 };
 
-// Call Connect, Check and Begin in this order, then add data, and finally call End. Not thread-safe.
+// Call Connect, Check and Begin in this order, then add data, and finally call End. Not
+// thread-safe.
 class ImportTarget {
  public:
   // The import ends early once *stop is set.
   ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop, ImportReport* report,
                Clock* clock);
 
-  // Connects, takes the lock of LockCluster, and reads INFO. If the cluster demands a password and none was given, an earlier import
-  // may have copied it, so `source_password` is tried.
+  // Connects, takes the lock of LockCluster, and reads INFO. If the cluster demands a password and
+  // none was given, an earlier import may have copied it, so `source_password` is tried.
   Status Connect(const std::string& source_password);
   // Returns true if a shard, or the cluster, has this ClusterFingerprint.
   bool HasFingerprint(const std::string& text) const { return shard_fingerprints_.contains(text); }
   // Returns true if the leader of a shard, or of the cluster, has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
-  // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
-  // answer is skipped; kMismatch means that another server answers in its place. Call this after Connect.
+  // Returns true if a follower has this master_replid, which differs between the nodes. A follower
+  // that does not answer is skipped; kMismatch means that another server answers in its place. Call
+  // this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
-  // Fails if a migration to this cluster has finished, because clients may have written there since. Only
-  // --only-this-node may add another source. `names` are the known names of the source. Call this after Connect.
+  // Fails if a migration to this cluster has finished, because clients may have written there
+  // since. Only
+  // --only-this-node may add another source. `names` are the known names of the source. Call this
+  // after Connect.
   Status CheckNotMigrated(const std::set<std::string>& names) const;
   // Makes CheckNotMigrated fail in later imports on this machine.
   void RecordMigration(const std::set<std::string>& names);
-  // Deletes the journal unless a later import needs it, and releases the lock. Call this last, and only after a success.
+  // Deletes the journal unless a later import needs it, and releases the lock. Call this last, and
+  // only after a success.
   void Finish();
   // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
   Status Check(const ImportNeeds& needs);
-  // Flushes the cluster if that was asked for, and may ask again if keys or libraries have come since Check.
+  // Flushes the cluster if that was asked for, and may ask again if keys or libraries have come
+  // since Check.
   Status Begin();
-  // A library counts for the server of the newest replayer, and reaches Kiwi with the next LibraryCopier::Copy.
+  // A library counts for the server of the newest replayer, and reaches Kiwi with the next
+  // LibraryCopier::Copy.
   Status Add(rdb::FileEntry entry);
   Status Add(Command command);
   // Waits until the cluster has answered everything.
@@ -130,12 +138,13 @@ class ImportTarget {
   // Prints the totals on standard output.
   void Summarize() const;
 
-  // Sets a function that runs about once a second while the cluster is busy. It must not use the cluster.
+  // Sets a function that runs about once a second while the cluster is busy. It must not use the
+  // cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;
-  // Returns true if users and libraries may be copied again although an earlier import has copied them. Call this
-  // after Begin.
+  // Returns true if users and libraries may be copied again although an earlier import has copied
+  // them. Call this after Begin.
   bool starts_afresh() const;
   bool begun() const { return begun_; }
   const std::string& cluster_id() const { return cluster_id_; }

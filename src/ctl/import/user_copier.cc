@@ -23,8 +23,8 @@ constexpr char kPendingPrefix[] = "  pending ";
 
 using UserRules = std::vector<std::string>;
 
-// Returns each user's rules from a reply to ACL LIST, whose lines read "user NAME RULE...". Splitting a selector into
-// words is harmless, because ACL SETUSER joins them again.
+// Returns each user's rules from a reply to ACL LIST, whose lines read "user NAME RULE...".
+// Splitting a selector into words is harmless, because ACL SETUSER joins them again.
 std::map<std::string, UserRules> ParseUsers(const Value& list) {
   std::map<std::string, UserRules> users;
   for (const Value& line : list.items) {
@@ -293,8 +293,8 @@ void ReportPendingUsers(StateFile record, ImportReport* report) {
 }
 
 bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
-  // The record never decides whether `default` is copied: one that is older than the cluster would leave that user
-  // without a password.
+  // The record never decides whether `default` is copied: one that is older than the cluster would
+  // leave that user without a password.
   if (name == kDefaultUser) {
     if (!NeedsNoPassword(rules) || IsUnrestricted(before_[name])) return false;
     const bool is_new = rules != before_[name] && Recorded(UserVersion(name, rules)).empty();
@@ -319,9 +319,9 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
   return true;
 }
 
-// Describes what the source has revoked from a kept user that an import once copied, and records its present grants.
-// The record holds every grant that the source has had, and the copied restrictions that it still has. So changes made
-// only in Kiwi are not reported.
+// Describes what the source has revoked from a kept user that an import once copied, and records
+// its present grants. The record holds every grant that the source has had, and the copied
+// restrictions that it still has. So changes made only in Kiwi are not reported.
 std::string UserCopier::FindRevoked(const std::string& name, const Rules& rules) {
   if (Recorded(name + " ").empty()) return {};
   std::string revoked;
@@ -399,7 +399,8 @@ Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
   return {};
 }
 
-// Records the restrictions that Kiwi cannot express as if they were copied, so that FindRevoked does not ask for them.
+// Records the restrictions that Kiwi cannot express as if they were copied, so that FindRevoked
+// does not ask for them.
 Status UserCopier::RecordUnknownRules(const std::string& name, const Rules& rules) {
   if (Recorded(name + " ").empty()) return {};
   KIWI_ASSIGN_OR_RETURN(const Rules known, WithoutUnknownCommands(kiwi_, rules, report_));
@@ -409,7 +410,8 @@ Status UserCopier::RecordUnknownRules(const std::string& name, const Rules& rule
   return {};
 }
 
-// Erases the versions and restrictions that the source no longer has, so that they count as new if they return.
+// Erases the versions and restrictions that the source no longer has, so that they count as new if
+// they return.
 void UserCopier::ForgetOutdated(const std::string& name, const Rules& rules) {
   for (const std::string& line : Recorded(name + " ")) {
     if (IsFromSource(line) && line != OwnerLine(name) &&

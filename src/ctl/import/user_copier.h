@@ -12,8 +12,8 @@
 
 namespace kiwi::ctl {
 
-// Never removes a password: Kiwi keeps its `default` user and the import's own user if they have one, and
-// no other user becomes `nopass`. Not thread-safe.
+// Never removes a password: Kiwi keeps its `default` user and the import's own user if they have
+// one, and no other user becomes `nopass`. Not thread-safe.
 class UserCopier {
  public:
   struct Options {
@@ -36,7 +36,8 @@ class UserCopier {
   Status Check();
   // Lets Copy overwrite the users that earlier imports have copied.
   void AllowOverwrite() { overwrites_ = true; }
-  // Reads the source's users again. After an error, Kiwi may keep rights that the source has revoked.
+  // Reads the source's users again. After an error, Kiwi may keep rights that the source has
+  // revoked.
   Status Refresh();
   // Brings Kiwi's users up to date, except for changes that could lock the import out.
   Status Copy();
@@ -53,7 +54,8 @@ class UserCopier {
   bool KeepsAccess(const std::string& name, const Rules& rules) const;
   bool HadPassword(const std::string& name) const;
   bool IsKept(const std::string& name) const;
-  // Reports and returns true if the copy could undo an operator's change in Kiwi, or another source's.
+  // Reports and returns true if the copy could undo an operator's change in Kiwi, or another
+  // source's.
   bool YieldsToKiwi(const std::string& name, const Rules& rules);
   bool IsHandled(const std::string& name, const Rules& rules) const;
   Status ListKiwi();
@@ -94,7 +96,8 @@ class UserCopier {
   std::set<std::string> written_;  // The names that SetUser has written since the last ACL LIST.
 };
 
-// Returns the record of the users that imports from any source have copied to a cluster (docs/decisions/067).
+// Returns the record of the users that imports from any source have copied to a cluster
+// (docs/decisions/067).
 StateFile OpenUserRecord(const std::string& cluster_id, ImportReport* report);
 
 // Reports, once, the users that an interrupted import had left to UserCopier::CopyAll.

@@ -106,7 +106,8 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
 }
 
 std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
-  // The logged commands that change ACL users contain password hashes, so hide all but their first argument.
+  // The logged commands that change ACL users contain password hashes, so hide all but their first
+  // argument.
   if (args[0].starts_with(acl::kUsersCommandPrefix) && args[0] != acl::kDeleteUsersCommand &&
       args.size() > 2) {
     return {args[0], args[1], "(redacted)"};
@@ -136,7 +137,8 @@ Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedC
   return status.ok() ? status : status.WithContext(fmt::format("entry {}", entry.index));
 }
 
-// Returns one line, without passwords or their hashes. Unless `whole` is set, long or many arguments are shortened.
+// Returns one line, without passwords or their hashes. Unless `whole` is set, long or many
+// arguments are shortened.
 std::string DescribeCommand(const LoggedCommand& command, bool whole = false) {
   std::string line =
       fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
@@ -165,8 +167,8 @@ Json JsonOfCommand(const LoggedCommand& command) {
           {"args", WithoutSecrets(command.args)}};
 }
 
-// Returns true if the command, or the one that it wraps, has this name in any case. The log has one form for all
-// script calls, so a name such as EVAL matches all of them.
+// Returns true if the command, or the one that it wraps, has this name in any case. The log has one
+// form for all script calls, so a name such as EVAL matches all of them.
 bool HasName(const LoggedCommand& command, std::string_view name) {
   const std::string_view inner = commands::InnerArgs(command.args)[0];
   const std::string lower = AsciiLower(name);
@@ -192,8 +194,8 @@ class Faults {
   std::string lines_;
 };
 
-// Inspects a checkpoint, prints its summary, and adds any damage to `faults`. Returns the metadata of its last entry,
-// or nullopt if it cannot be read.
+// Inspects a checkpoint, prints its summary, and adds any damage to `faults`. Returns the metadata
+// of its last entry, or nullopt if it cannot be read.
 std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
                                                   const std::string& path, Faults* faults,
                                                   storage::FileOwner owner = {}) {
@@ -304,15 +306,17 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
   return {};
 }
 
-// Finds the logged commands that mention a word, such as FLUSHALL, in any case. The log holds a script's call, but not
-// the commands that the script runs. So a call also matches if the text of its script or library has the word.
+// Finds the logged commands that mention a word, such as FLUSHALL, in any case. The log holds a
+// script's call, but not the commands that the script runs. So a call also matches if the text of
+// its script or library has the word.
 class TextSearch {
  public:
   explicit TextSearch(std::string_view word);
 
   // Learns the scripts and libraries that the checkpoint stores.
   Status AddPrograms(const keyspace::CheckpointFile& checkpoint);
-  // Returns true on a match. Also remembers scripts and libraries, so pass all commands in log order.
+  // Returns true on a match. Also remembers scripts and libraries, so pass all commands in log
+  // order.
   bool Matches(const LoggedCommand& command);
 
  private:
@@ -389,8 +393,8 @@ class LogPrinter {
     return printer;
   }
 
-  // Returns true if the filter has --match. The caller must then call AddPrograms and pass all entries after the
-  // checkpoint, so that the search knows every script.
+  // Returns true if the filter has --match. The caller must then call AddPrograms and pass all
+  // entries after the checkpoint, so that the search knows every script.
   bool searches() const { return search_.has_value(); }
   Status AddPrograms(const std::string& path, const backup::Keys& keys) {
     KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
@@ -477,7 +481,8 @@ namespace {
 
 constexpr size_t kCopyBytes = 1 << 20;
 
-// Returns an error for a command that this build does not know, because the applier would silently skip it.
+// Returns an error for a command that this build does not know, because the applier would silently
+// skip it.
 Status CheckKnown(const LoggedCommand& command) {
   if (command.feature_level <= commands::SupportedFeatureLevel() &&
       commands::CommandTable::Get().Find(command.args) != nullptr) {
@@ -509,7 +514,8 @@ class Rebuild {
     return {};
   }
 
-  // Applies all entries after the checkpoint, including uncommitted ones: another node may have acknowledged them.
+  // Applies all entries after the checkpoint, including uncommitted ones: another node may have
+  // acknowledged them.
   Status Replay(const raft::LogReader& log) {
     KIWI_RETURN_IF_ERROR(CheckLogContinues(log, meta_.index));
     KIWI_RETURN_IF_ERROR(

@@ -1,4 +1,5 @@
-// `kiwi-ctl check`, `log` and `salvage`, which work on files and never change their source (docs/guides/salvage.md).
+// `kiwi-ctl check`, `log` and `salvage`, which work on files and never change their source
+// (docs/guides/salvage.md).
 #pragma once
 
 #include <string>
@@ -21,12 +22,13 @@ struct LogFilter {
   bool whole = false;   // Do not shorten long arguments.
 };
 
-// Prints a line for each command in the log of a data directory, or in an archive. It ends with an error if the
-// archive has a gap between `from` and `to`.
+// Prints a line for each command in the log of a data directory, or in an archive. It ends with an
+// error if the archive has a gap between `from` and `to`.
 Status ListLog(const OfflineSource& source, const LogFilter& filter);
 
-// Loads the checkpoint of `source`, applies its whole log, and writes the result to the new file `backup`, which
-// appears only if it loads. Needs as much memory as a server. Prints the keys that it drops.
+// Loads the checkpoint of `source`, applies its whole log, and writes the result to the new file
+// `backup`, which appears only if it loads. Needs as much memory as a server. Prints the keys that
+// it drops.
 Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup);
 
 }  // namespace kiwi::ctl

@@ -45,8 +45,8 @@ Result<std::unique_ptr<ScratchDir>> ScratchDir::Create() {
   return std::unique_ptr<ScratchDir>(new ScratchDir(*std::move(path)));
 }
 
-// Forks a child that removes the directory if this process is killed. A signal handler would race with code that writes
-// the files, and cannot catch SIGKILL.
+// Forks a child that removes the directory if this process is killed. A signal handler would race
+// with code that writes the files, and cannot catch SIGKILL.
 ScratchDir::ScratchDir(std::string path) : path_(std::move(path)) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return;
@@ -180,7 +180,8 @@ Status StoppedNode::CopyLog() {
     return {StatusCode::kNotFound,
             "the log is missing: " + place_.log_path + " is empty (--log-dir names another place)"};
   }
-  // Lock the log directory too: if the data directory is a copy, the log that it names may belong to a running server.
+  // Lock the log directory too: if the data directory is a copy, the log that it names may belong
+  // to a running server.
   KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::TakeForReading(place_.log_path));
   KIWI_ASSIGN_OR_RETURN(log_copy_, ScratchDir::Create());
   return log_copy_->CopyFilesOf(place_.log_path);
@@ -205,8 +206,8 @@ Status CheckLogContinues(const raft::LogReader& log, raft::LogIndex applied_inde
 
 namespace {
 
-// Opens the files of `folder` without modifying them. A checkpoint that is stored in a database is first copied to
-// `copy`, because a storage engine writes when it opens a database.
+// Opens the files of `folder` without modifying them. A checkpoint that is stored in a database is
+// first copied to `copy`, because a storage engine writes when it opens a database.
 Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
                                                       const std::string& name,
                                                       std::unique_ptr<ScratchDir>* copy) {
@@ -237,7 +238,8 @@ Result<StoredCheckpoint> OpenAndCheckEnds(const std::string& path,
   KIWI_ASSIGN_OR_RETURN(checkpoint.host,
                         datadir::DecodeCheckpointHost(file.meta().applied_index, file.meta().host));
 
-  // Also check the empty last block. CheckpointLoader skips it, but a restore and a snapshot transfer read it.
+  // Also check the empty last block. CheckpointLoader skips it, but a restore and a snapshot
+  // transfer read it.
   KIWI_RETURN_IF_ERROR(file.Runs().status());
   std::string nothing;
   KIWI_RETURN_IF_ERROR(file.ReadContents(file.bytes() - keyspace::BlockHeader::kBytes, &nothing));

@@ -59,8 +59,9 @@ struct OfflineSource {
   bool IsDirectory() const;
 };
 
-// The data directory of a stopped node. No server can start on it while this object lives. Every log engine writes when
-// it opens a log, so this class opens a copy, which also checks the log exactly as a start would. Not thread-safe.
+// The data directory of a stopped node. No server can start on it while this object lives. Every
+// log engine writes when it opens a log, so this class opens a copy, which also checks the log
+// exactly as a start would. Not thread-safe.
 class StoppedNode {
  public:
   // Returns kBusy if a server uses the directory, and kConfig if a key is missing.
@@ -69,15 +70,16 @@ class StoppedNode {
   const datadir::DataLabel& label() const { return label_; }
   // Returns the storage::FileOwner that is needed to open the node's encrypted checkpoints.
   uint64_t owner() const { return label_.disk_id; }
-  // Prints a warning if the node may lack writes that it has acknowledged, although its files are intact.
+  // Prints a warning if the node may lack writes that it has acknowledged, although its files are
+  // intact.
   Status WarnOfLostWrites() const;
-  // Copies the log and opens the copy, which reads and checks all of it. Call this at most once. The log
-  // lives as long as this object.
+  // Copies the log and opens the copy, which reads and checks all of it. Call this at most once.
+  // The log lives as long as this object.
   Result<const raft::LogReader*> OpenLog();
   // Returns the path of the checkpoint that the log belongs to. OpenLog must have succeeded.
   const std::string& checkpoint_path() const { return checkpoint_path_; }
-  // Returns kCorruption if the node itself has found that its data are wrong or incomplete, although
-  // its files are intact. OpenLog must have succeeded.
+  // Returns kCorruption if the node itself has found that its data are wrong or incomplete,
+  // although its files are intact. OpenLog must have succeeded.
   Status CheckTrusted() const;
   // Returns the paths of the checkpoints of all state directories. This needs no log.
   std::vector<std::string> ListCheckpoints() const;
@@ -94,7 +96,8 @@ class StoppedNode {
   std::string checkpoint_path_;
 };
 
-// Returns kCorruption if entries are missing between a checkpoint that ends at `applied_index` and the log.
+// Returns kCorruption if entries are missing between a checkpoint that ends at `applied_index` and
+// the log.
 Status CheckLogContinues(const raft::LogReader& log, raft::LogIndex applied_index);
 
 // --- checkpoints and backups ---
@@ -107,8 +110,8 @@ struct StoredCheckpoint {
   std::unique_ptr<keyspace::CheckpointFile> file;
   datadir::CheckpointHost host;
 };
-// Opens a checkpoint or a backup, which have the same format, and checks its first and last block. Errors name the
-// path. A backup has no `owner`.
+// Opens a checkpoint or a backup, which have the same format, and checks its first and last block.
+// Errors name the path. A backup has no `owner`.
 Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
                                         const std::shared_ptr<const storage::Keyring>& keys,
                                         storage::FileOwner owner = {});
@@ -123,14 +126,14 @@ struct CheckpointReport {
   // Returns kCorruption, with a line for each key, if a server would not load the file.
   Status Loads() const;
 };
-// Loads the file as a server would, but holds only one part of it in memory at a time. Any damage other
-// than an unloadable key is an error, which names the path.
+// Loads the file as a server would, but holds only one part of it in memory at a time. Any damage
+// other than an unloadable key is an error, which names the path.
 Result<CheckpointReport> InspectCheckpoint(const std::string& path,
                                            const std::shared_ptr<const storage::Keyring>& keys,
                                            storage::FileOwner owner = {});
 
-// Checks a backup as far as `keys` allow. If it is encrypted and no keys were given, this verifies only its checksums,
-// and returns no report.
+// Checks a backup as far as `keys` allow. If it is encrypted and no keys were given, this verifies
+// only its checksums, and returns no report.
 Result<std::optional<CheckpointReport>> VerifyBackup(
     const std::string& path, const std::shared_ptr<const storage::Keyring>& keys);
 

@@ -40,7 +40,8 @@ Result<JoinToken> ReadRecord(const std::string& path) {
   return Status(StatusCode::kCorruption, path + " is not a bootstrap record");
 }
 
-// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are uninitialized.
+// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are
+// uninitialized.
 const Surveyed* FindClusterMember(const std::vector<Surveyed>& nodes) {
   const Surveyed* member = nullptr;
   for (const Surveyed& node : nodes) {
@@ -50,7 +51,8 @@ const Surveyed* FindClusterMember(const std::vector<Surveyed>& nodes) {
   return member;
 }
 
-// Returns ok if the nodes form a cluster that serves. Unless `all` is set, some members may be down.
+// Returns ok if the nodes form a cluster that serves. Unless `all` is set, some members may be
+// down.
 Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, bool all) {
   const raft::Membership& group = member.view->membership;
   Status status;
@@ -74,8 +76,8 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
   return status;
 }
 
-// Returns a bootstrap record that no node accepts. It is saved in the --record file if the cluster exists already, so
-// that a later `kiwi-ctl create` cannot bootstrap a second cluster.
+// Returns a bootstrap record that no node accepts. It is saved in the --record file if the cluster
+// exists already, so that a later `kiwi-ctl create` cannot bootstrap a second cluster.
 JoinToken SpentRecord(const identity::NodeView& member) {
   return {.membership = {.voters = {member.self.id},
                          .cluster_id = member.membership.cluster_id,
@@ -115,8 +117,8 @@ std::string DescribeMargin(const Value& status, const Value& leaving) {
                      std::max<int64_t>(0, up - (voters / 2 + 1)));
 }
 
-// A learner that is caught up for this long without a promotion is assumed to stay a learner. RAFT.STATUS does not show
-// whether the cluster wants more voters.
+// A learner that is caught up for this long without a promotion is assumed to stay a learner.
+// RAFT.STATUS does not show whether the cluster wants more voters.
 constexpr int64_t kStaysLearnerNs = 2'000'000'000;
 
 Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
@@ -179,7 +181,8 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
       status = identity::Deliver(*access.nodes, nodes, *record);
       delivered = status.ok();
     }
-    // Retry even after an error: the record may have arrived anyway, or another bootstrap record may have come first.
+    // Retry even after an error: the record may have arrived anyway, or another bootstrap record
+    // may have come first.
     return {StatusCode::kBusy,
             delivered ? "the nodes have not restarted" : std::string(status.message())};
   });
@@ -238,7 +241,8 @@ Preview PreviewPromote(const Value& status, const std::vector<std::string>& args
                               NameListed(*member), NameShard(status))};
 }
 
-// Needs no consent for an id that is not a member: the server ignores a removed id, and refuses an unused one.
+// Needs no consent for an id that is not a member: the server ignores a removed id, and refuses an
+// unused one.
 Preview PreviewRemove(const Value& status, const std::vector<std::string>& args) {
   const Value* const member = FindListed(status, "id", args[0]);
   if (member == nullptr) return {};

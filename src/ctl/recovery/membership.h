@@ -9,17 +9,18 @@
 
 namespace kiwi::ctl {
 
-// Bootstraps a cluster of uninitialized nodes, and waits until it serves. Succeeds if the nodes form a cluster already.
+// Bootstraps a cluster of uninitialized nodes, and waits until it serves. Succeeds if the nodes
+// form a cluster already.
 //
-// With `record_file`, the bootstrap record is first saved there, as one line of text. If the file exists, its record is
-// used and no new one is made, so nodes that have lost their disks cannot bootstrap a second cluster. With
-// `record_only`, the record is only saved: a job can store the file elsewhere, such as in a ConfigMap, and then call
-// again.
+// With `record_file`, the bootstrap record is first saved there, as one line of text. If the file
+// exists, its record is used and no new one is made, so nodes that have lost their disks cannot
+// bootstrap a second cluster. With `record_only`, the record is only saved: a job can store the
+// file elsewhere, such as in a ConfigMap, and then call again.
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
                      bool record_only);
 
-// Asks for consent, sends RAFT.NODE REPLACE with `args`, and waits until the member has the data. Unless the cluster
-// has enough voters without it, also waits until the member is a voter.
+// Asks for consent, sends RAFT.NODE REPLACE with `args`, and waits until the member has the data.
+// Unless the cluster has enough voters without it, also waits until the member is a voter.
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 
@@ -29,13 +30,15 @@ struct Preview {
   std::string loss;  // Set if the command needs consent. Names the cluster.
 };
 
-// The Preview functions take the RAFT.STATUS of the node that will get the command, and the subcommand's arguments.
+// The Preview functions take the RAFT.STATUS of the node that will get the command, and the
+// subcommand's arguments.
 Preview PreviewAdd(const Value& status, const std::vector<std::string>& args);
 Preview PreviewJoin(const Value& status, const std::vector<std::string>& args);
 Preview PreviewPromote(const Value& status, const std::vector<std::string>& args);
 Preview PreviewRemove(const Value& status, const std::vector<std::string>& args);
 
-// Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379", or that of the cluster if it has no shards.
+// Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379", or that of the cluster if it has
+// no shards.
 std::string NameShard(const Value& status);
 
 }  // namespace kiwi::ctl

@@ -1,10 +1,12 @@
-// A recovery ends one generation of a shard, that is, one Raft group with its log, and starts the next
-// (raft/identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the operator's consent, and carry
-// out the plans. The last phase first tries every step that can fail while the old generation still serves. Only then
-// does it fence the old disks, which stops them from acknowledging writes.
+// A recovery ends one generation of a shard, that is, one Raft group with its log, and starts the
+// next (raft/identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the
+// operator's consent, and carry out the plans. The last phase first tries every step that can fail
+// while the old generation still serves. Only then does it fence the old disks, which stops them
+// from acknowledging writes.
 //
-// A shard that starts from backups or archives gets one file, which Sources builds slot by slot, because slots may have
-// moved between shards since the backup. A cluster without shards counts as one shard that owns all slots.
+// A shard that starts from backups or archives gets one file, which Sources builds slot by slot,
+// because slots may have moved between shards since the backup. A cluster without shards counts as
+// one shard that owns all slots.
 #include "ctl/recovery/recover.h"
 
 #include <spdlog/fmt/fmt.h>
@@ -56,7 +58,8 @@ struct SlotSources {
   shards::SlotSet emptied;
 };
 
-// The backups and archives of a recovery. Keeps the data of at most two files in memory. Not thread-safe.
+// The backups and archives of a recovery. Keeps the data of at most two files in memory. Not
+// thread-safe.
 class Sources {
  public:
   // Reads and verifies everything that `options` names, which must outlive the result.
@@ -69,8 +72,8 @@ class Sources {
 
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
                              const Survivor& survivor);
-  // Builds one backup file with the shard's new data, uploads it to the donor (the first initial member), and puts its
-  // name into plan->record. Requires a source file or a surviving node.
+  // Builds one backup file with the shard's new data, uploads it to the donor (the first initial
+  // member), and puts its name into plan->record. Requires a source file or a surviving node.
   Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
                identity::RecoveryPlan* plan);
 
@@ -160,8 +163,8 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   }
   size_t early = 0;
   for (const std::string& origin : origins) {
-    // The archive of an idle shard may end before the --until target, and is then replayed to its end. If all archives
-    // end early, the target is wrong.
+    // The archive of an idle shard may end before the --until target, and is then replayed to its
+    // end. If all archives end early, the target is wrong.
     Result<SourceFile> read = sources.ReadFile(origin, until);
     const bool ends_early =
         read.status().code() == StatusCode::kUnavailable && ++early < origins.size();
@@ -210,8 +213,9 @@ bool Sources::IsForeign(const raft::Membership& group) const {
 
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const Survivor& survivor) {
-  // Each slot comes from the file that has it at the highest epoch, and a copy that was still being migrated in ranks
-  // lowest. `copies` uses positions in files_, counted from 1, in place of shard ids.
+  // Each slot comes from the file that has it at the highest epoch, and a copy that was still being
+  // migrated in ranks lowest. `copies` uses positions in files_, counted from 1, in place of shard
+  // ids.
   shards::SlotMap copies;
   for (shards::ShardId at = 1; at <= files_.size(); ++at) {
     const shards::ShardState& state = files_[at - 1].state;
@@ -267,7 +271,8 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
     if (part.slots.empty()) continue;
     KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
     for (int db = 0; db < other.keyspace().databases(); ++db) {
-      // Skip empty databases, but never database 0: its size() leaves out the keys of slots that are being migrated in.
+      // Skip empty databases, but never database 0: its size() leaves out the keys of slots that
+      // are being migrated in.
       if (db > 0 && other.db(db).size() == 0) continue;
       if (db >= image.keyspace().databases())
         return Status(StatusCode::kInvalidArgument,
@@ -305,7 +310,8 @@ using identity::Source;
 using shards::ShardId;
 using shards::ShardName;
 
-// How long to wait for silent nodes, which may only be restarting, for example after an interrupted recovery.
+// How long to wait for silent nodes, which may only be restarting, for example after an interrupted
+// recovery.
 constexpr int64_t kPatienceMs = 2000;
 constexpr auto kDrawEntropy = [] { return EntropySeed(); };
 
@@ -346,7 +352,8 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   }
 }
 
-// Returns an error that says how to skip the poison record at which the leader is stuck, if there is one.
+// Returns an error that says how to skip the poison record at which the leader is stuck, if there
+// is one.
 Status CheckNotStuck(ClusterClientOptions options) {
   options.timeout_ms = std::min(options.timeout_ms, kPatienceMs);
   const Result<Value> status = ClusterClient(options, &SystemClock()).Status(/*any=*/true);
@@ -362,16 +369,16 @@ Status CheckNotStuck(ClusterClientOptions options) {
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 
-// Returns true if the cluster is already past the generation named by --generation. Without --shard it checks shard 1,
-// which is recovered first.
+// Returns true if the cluster is already past the generation named by --generation. Without --shard
+// it checks shard 1, which is recovered first.
 bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
   const auto group = cluster.groups.find(std::max(options.shard, shards::kFirstShard));
   return options.generation != 0 && group != cluster.groups.end() &&
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if an earlier recovery has fenced the group's disks, and the cluster that it started may be running on
-// nodes that do not answer.
+// Returns true if an earlier recovery has fenced the group's disks, and the cluster that it started
+// may be running on nodes that do not answer.
 bool MayHaveContinued(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
          !plan.absent.empty();
@@ -437,7 +444,8 @@ class Recovery {
  private:
   int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
   bool replaces_keys() const { return options_.empty || !options_.from.empty(); }
-  // Returns true if --from names a backup folder, which covers all slots, even those of shards that were added later.
+  // Returns true if --from names a backup folder, which covers all slots, even those of shards that
+  // were added later.
   bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
   std::string Label(ShardId id) const {
     return cluster_.groups.size() == 1 && id == shards::kFirstShard ? "the cluster" : ShardName(id);
@@ -513,8 +521,8 @@ class Recovery {
            (!sources_.files().empty() && !sources_.IsForeign(group.known));
   }
 
-  // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is fenced, or all of its
-  // nodes are uninitialized and a backup is from its latest generation.
+  // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is
+  // fenced, or all of its nodes are uninitialized and a backup is from its latest generation.
   bool AwaitsItsTurn(const Group& group) const {
     const uint64_t generation = group.Generation();
     const auto fenced = [generation](const identity::Surveyed& node) {
@@ -537,9 +545,9 @@ class Recovery {
     });
   }
 
-  // Keeps an unattended job from recovering twice: fails if a node does not answer, because the job's last run may have
-  // begun a new generation there. The members listed in a backup need not answer if uninitialized nodes at other
-  // addresses replace them.
+  // Keeps an unattended job from recovering twice: fails if a node does not answer, because the
+  // job's last run may have begun a new generation there. The members listed in a backup need not
+  // answer if uninitialized nodes at other addresses replace them.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
@@ -564,7 +572,8 @@ class Recovery {
                                                : Source::kSurvivors,
                     .donor = options_.from_node,
                     .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
-    // Trust --generation if it is later than any known one: after the loss of all disks, only the operator may know it.
+    // Trust --generation if it is later than any known one: after the loss of all disks, only the
+    // operator may know it.
     if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
       job->request.group.generation =
           group.Generation() + ((options_.generation - known) << identity::kGenerationRandomBits);
@@ -604,7 +613,8 @@ class Recovery {
     return {};
   }
 
-  // Decides where the keys of each of the job's slots come from. Slots outside `replaceable` keep their present keys.
+  // Decides where the keys of each of the job's slots come from. Slots outside `replaceable` keep
+  // their present keys.
   Status PlanSlots(const RecoveryPlan& plan, const shards::SlotSet& replaceable, Job* job) {
     const raft::Membership& group = plan.record.membership;
     const bool own_log = job->request.source == Source::kSurvivors;
@@ -633,8 +643,8 @@ class Recovery {
     Report(Listed("plan", {{"shard", described_}, {"kind", label}, {"text", text}}));
   }
 
-  // Prints a line of the plan, and adds it to the hash that --plan must match. If `text` can vary between runs that
-  // lose the same data, pass a stable `fact` to be hashed instead.
+  // Prints a line of the plan, and adds it to the hash that --plan must match. If `text` can vary
+  // between runs that lose the same data, pass a stable `fact` to be hashed instead.
   void AddLine(std::string_view label, const std::string& text,
                std::optional<std::string> fact = {}) {
     ShowLine(label, text);
@@ -693,7 +703,8 @@ class Recovery {
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
       if (!damaged && !ids.empty())
         AddLine("loses", "writes that only node " + ids + " have stored");
-      // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an interrupted run.
+      // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
+      // interrupted run.
       if (job.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
                                       GenerationNumber(job.plan.ended)));
@@ -746,8 +757,8 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause is an old copy of
-  // its disks or, if it has lost slots, possibly another shard's recovery.
+  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause
+  // is an old copy of its disks or, if it has lost slots, possibly another shard's recovery.
   void DescribeMissingWrites(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
@@ -770,7 +781,8 @@ class Recovery {
                           ", which other shards own now; --shard restores them there");
   }
 
-  // Returns the node from which the shard takes its users, or null if its own data have newer ones or no node has any.
+  // Returns the node from which the shard takes its users, or null if its own data have newer ones
+  // or no node has any.
   const identity::Surveyed* FindSourceOfUsers(const Job& job) const {
     const bool own_log = job.request.source == Source::kSurvivors;
     const identity::NodeView& donor = *job.plan.initial_members.front().view;
@@ -779,11 +791,11 @@ class Recovery {
     if (holder == nullptr) return nullptr;
     const identity::NodeView& view = *holder->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
-    // With shards or a backup of another cluster, no comparison is needed here. With shards, the command from
-    // MakeKeepUsersCommand compares the versions of the users itself.
+    // With shards or a backup of another cluster, no comparison is needed here. With shards, the
+    // command from MakeKeepUsersCommand compares the versions of the users itself.
     if (job.start || sources_.IsForeign(job.group())) return holder;
-    // Prefer the users of a backup that is newer than the node's. Terms are not compared, because an older copy of a
-    // disk raises its term when it starts.
+    // Prefer the users of a backup that is newer than the node's. Terms are not compared, because
+    // an older copy of a disk raises its term when it starts.
     const auto is_newer = [&view](const SourceFile& file) {
       return std::tie(file.meta.membership.generation, file.meta.index) >
              std::tie(view.membership.generation, view.users_index);
@@ -832,8 +844,8 @@ class Recovery {
     return AwaitService(group.nodes, id, group.Generation());
   }
 
-  // Tries the steps of a job that can fail, so that missing encryption keys, full disks and edited configurations are
-  // found while the old cluster still serves.
+  // Tries the steps of a job that can fail, so that missing encryption keys, full disks and edited
+  // configurations are found while the old cluster still serves.
   Status Rehearse(const Job& job) {
     RecoveryPlan plan = job.plan;
     const auto check_restart = [&](const identity::Surveyed& node) -> Status {
@@ -852,8 +864,8 @@ class Recovery {
   Status CarryOut(std::vector<Job>& jobs) {
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // Fence the disks of all shards after the first now, so that no slot moves from one of them to a shard that is
-    // already recovered.
+    // Fence the disks of all shards after the first now, so that no slot moves from one of them to
+    // a shard that is already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.initial_members)
         KIWI_RETURN_IF_ERROR(
@@ -863,14 +875,14 @@ class Recovery {
       const auto prepare = [&](RecoveryPlan& plan) {
         Job now = job;
         now.plan = plan;
-        // ReadUsers is called for its side effect: the surviving node applies its whole log, so that the survey below
-        // sees its last changes of users and slots.
+        // ReadUsers is called for its side effect: the surviving node applies its whole log, so
+        // that the survey below sees its last changes of users and slots.
         const identity::Surveyed* const survivor = FindSurvivor(plan.initial_members).node;
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
         KIWI_RETURN_IF_ERROR(Survey());
-        // Plan the slots again, because the balancer may have moved some before the disks were fenced. Slots that have
-        // come from other shards keep their keys.
+        // Plan the slots again, because the balancer may have moved some before the disks were
+        // fenced. Slots that have come from other shards keep their keys.
         KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
         if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
           return Prepare(now, plan);
@@ -884,8 +896,9 @@ class Recovery {
         login.user.clear();
         login.password = password_;
       }
-      // Wait until this shard has its data and a leader, because later shards need its users and directory. Wait for it
-      // to serve only after the loop, because another shard must confirm it first (cluster/shards/core/check_in.h).
+      // Wait until this shard has its data and a leader, because later shards need its users and
+      // directory. Wait for it to serve only after the loop, because another shard must confirm it
+      // first (cluster/shards/core/check_in.h).
       KIWI_RETURN_IF_ERROR(AwaitService(job.plan.initial_members, shards::kNoShard,
                                         job.group().generation, &job.plan.record));
     }
@@ -895,8 +908,8 @@ class Recovery {
     return {};
   }
 
-  // Completes plan.record, the bootstrap record, with the commands that set the users and the shard state. If the data
-  // come from a file, also builds and uploads that file.
+  // Completes plan.record, the bootstrap record, with the commands that set the users and the shard
+  // state. If the data come from a file, also builds and uploads that file.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shards::kFirstShard;
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
@@ -923,9 +936,9 @@ class Recovery {
     return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.initial_members), &plan);
   }
 
-  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the shard has passed
-  // its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent to the other initial members once the
-  // first one has taken it, in case they missed it.
+  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the
+  // shard has passed its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent
+  // to the other initial members once the first one has taken it, in case they missed it.
   Status AwaitService(const std::vector<identity::Surveyed>& initial_members, ShardId id,
                       uint64_t generation, const identity::JoinToken* record = nullptr) {
     std::vector<Address> addresses;
@@ -986,7 +999,8 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
   }
   KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
-  // Check this before reading the backups, so that a repeated job succeeds even after its backup has been deleted.
+  // Check this before reading the backups, so that a repeated job succeeds even after its backup
+  // has been deleted.
   if (options.generation != 0) {
     const auto cluster = SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
     const auto is_fine = [&options](const auto& group) {

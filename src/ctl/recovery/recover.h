@@ -31,8 +31,8 @@ struct RecoverOptions {
   backup::Keys keys;
 };
 
-// Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the recovered cluster (the new
-// generation) has started, but does not serve in time.
+// Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the recovered
+// cluster (the new generation) has started, but does not serve in time.
 Status Recover(RaftAccessOptions access, const RecoverOptions& options);
 
 }  // namespace kiwi::ctl

@@ -151,7 +151,8 @@ shards::ShardView ShardViewOf(const Surveyed& node) {
   return Decode<shards::ShardView>(node.view ? node.view->shard : "").value_or(shards::ShardView());
 }
 
-// Returns true if the node knows no other shard, although there are signs that it belongs to a sharded cluster.
+// Returns true if the node knows no other shard, although there are signs that it belongs to a
+// sharded cluster.
 bool HasLostDirectory(const Surveyed& node) {
   const shards::ShardView own = ShardViewOf(node);
   if (!node.view || own.state.directory.shards.size() > 1) return false;
@@ -231,8 +232,8 @@ class Surveyor {
                         uninitialized_.front().address.ToString(), uninitialized_.front().error)};
   }
 
-  // Finds the other shards through nodes that have lost their shard directory. A shard that was wiped or rolled back
-  // still remembers which node of another shard last called it.
+  // Finds the other shards through nodes that have lost their shard directory. A shard that was
+  // wiped or rolled back still remembers which node of another shard last called it.
   Status FollowCallers() {
     std::vector<Surveyed> nodes = uninitialized_;
     for (const auto& [id, group] : cluster_.groups)
@@ -267,7 +268,8 @@ class Surveyor {
     return {};
   }
 
-  // Surveys the shards in the newest known directory. These may have a newer one, so it repeats until no node is new.
+  // Surveys the shards in the newest known directory. These may have a newer one, so it repeats
+  // until no node is new.
   void FollowDirectory() {
     for (bool grown = true; std::exchange(grown, false);) {
       std::vector<shards::ShardState> states;
@@ -317,8 +319,8 @@ class Surveyor {
     group->nodes = identity::SurveyGroup(nodes_, std::move(addresses), group->known);
   }
 
-  // Fails if the backup's original cluster still runs at other addresses. A recovery would stop that cluster from
-  // acknowledging writes, although the operator may only want a copy.
+  // Fails if the backup's original cluster still runs at other addresses. A recovery would stop
+  // that cluster from acknowledging writes, although the operator may only want a copy.
   Status CheckGone(std::span<const SourceFile> files) {
     Addresses former;
     for (const SourceFile& file : files) {
@@ -428,8 +430,8 @@ const Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor
 Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost) {
-  // The state of another shard counts as stale unless its leader answers, because only a leader knows all that the
-  // shard has acknowledged.
+  // The state of another shard counts as stale unless its leader answers, because only a leader
+  // knows all that the shard has acknowledged.
   std::vector<shards::ShardState> answering;
   std::vector<shards::ShardState> stale;
   for (const auto& [id, other] : cluster.groups) {

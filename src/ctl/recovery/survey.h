@@ -1,6 +1,7 @@
 // Reaches nodes on their raft ports, and finds the nodes of all shards and what they know.
 //
-// A raft port needs the raft secret, and no password. A node without a raft port takes the same requests on its client port.
+// A raft port needs the raft secret, and no password. A node without a raft port takes the same
+// requests on its client port.
 #pragma once
 
 #include <cstdint>
@@ -75,8 +76,8 @@ struct Group {
 
   // Returns the newest generation that any node or backup knows of.
   uint64_t Generation() const;
-  // Returns whether the shard may serve according to its leader's check-in with another shard (cluster/shards/core/check_in.h).
-  // If several nodes lead, returns the worst result.
+  // Returns whether the shard may serve according to its leader's check-in with another shard
+  // (cluster/shards/core/check_in.h). If several nodes lead, returns the worst result.
   identity::Condition CheckedIn() const;
 };
 
@@ -88,22 +89,25 @@ struct ClusterSurvey {
   bool HasDiskAt(const Address& address) const;
 };
 
-// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are uninitialized, they stand
-// in for the cluster of `files`, unless it still runs elsewhere. Uninitialized nodes that no shard expects go to
-// `newcomers_shard`, or else to the only shard. Returns kBusy if no node answers.
+// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are
+// uninitialized, they stand in for the cluster of `files`, unless it still runs elsewhere.
+// Uninitialized nodes that no shard expects go to `newcomers_shard`, or else to the only shard.
+// Returns kBusy if no node answers.
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
                                     std::span<const SourceFile> files,
                                     shards::ShardId newcomers_shard);
 
-// Returns the node with the newest data among `initial_members`, the members of the recovered shard.
+// Returns the node with the newest data among `initial_members`, the members of the recovered
+// shard.
 Survivor FindSurvivor(std::span<const identity::Surveyed> initial_members);
 
-// Returns the node of any shard that has the newest ACL users, even on a damaged disk, or null. The node with the id
-// `donor` wins a tie.
+// Returns the node of any shard that has the newest ACL users, even on a damaged disk, or null. The
+// node with the id `donor` wins a tie.
 const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
-// Plans the shard state with which the recovered `group` begins. That state includes the newest functions, settings and
-// users of any intact node. Returns nullopt without shards, and fails like shards::PlanGeneration.
+// Plans the shard state with which the recovered `group` begins. That state includes the newest
+// functions, settings and users of any intact node. Returns nullopt without shards, and fails like
+// shards::PlanGeneration.
 Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost);

@@ -90,7 +90,8 @@ Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
   }
 }
 
-// Switches to the nodes of shard 1. A cluster without shards is about to become shard 1, so its nodes are kept.
+// Switches to the nodes of shard 1. A cluster without shards is about to become shard 1, so its
+// nodes are kept.
 void DirectoryClient::FollowFirstShard(const Topology& topology) {
   located_ = true;
   if (const Shard* first = topology.Find(shards::kFirstShard)) {
@@ -132,8 +133,8 @@ class Attempt {
     KIWI_ASSIGN_OR_RETURN(const Value before, Migrations());
     for (const Value& migration : before.items) earlier_.insert(migration["name"].text);
 
-    // A refusal does not prove failure: if a reply is lost, the request is resent and refused as a duplicate. So read
-    // the outcome from the source's list of migrations.
+    // A refusal does not prove failure: if a reply is lost, the request is resent and refused as a
+    // duplicate. So read the outcome from the source's list of migrations.
     const Status asked = directory_.Send(source_, Request()).status();
     if (!asked.ok() && asked.code() != StatusCode::kInvalidArgument) return asked;
     KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
@@ -155,7 +156,8 @@ class Attempt {
     return status["term"].number();
   }
 
-  // Returns true if the source or the target has a new leader. Asks shard 1 about the target, which may be unreachable.
+  // Returns true if the source or the target has a new leader. Asks shard 1 about the target, which
+  // may be unreachable.
   Result<bool> HasElected(int64_t source_term) {
     KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
     KIWI_ASSIGN_OR_RETURN(const Topology topology, directory_.Read());
@@ -175,7 +177,8 @@ class Attempt {
     return words;
   }
 
-  // Returns this attempt's entry in the source's list, or an empty value. Sets `contended_` if another migration runs.
+  // Returns this attempt's entry in the source's list, or an empty value. Sets `contended_` if
+  // another migration runs.
   Result<Value> FindOwnEntry() {
     KIWI_ASSIGN_OR_RETURN(const Value migrations, Migrations());
     Value own;
@@ -264,8 +267,8 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 
 namespace {
 
-// Limits how often FollowPlan plans again. It can be high, because a new plan is needed only after the balancer or
-// another client has moved slots, which is progress too.
+// Limits how often FollowPlan plans again. It can be high, because a new plan is needed only after
+// the balancer or another client has moved slots, which is progress too.
 constexpr int kPlansMax = 1000;
 
 struct PlannedMove {
@@ -280,7 +283,8 @@ Result<Topology> ReadSharded(DirectoryClient* directory) {
   return Status(StatusCode::kInvalidArgument, "this cluster has no shards; see kiwi-ctl shard add");
 }
 
-// Returns the server's plan. Unless `only_source` is kNoShard, it keeps only the moves from that shard.
+// Returns the server's plan. Unless `only_source` is kNoShard, it keeps only the moves from that
+// shard.
 Result<MovePlan> FetchPlan(DirectoryClient* directory, shards::ShardId only_source) {
   KIWI_ASSIGN_OR_RETURN(const Value reply, directory->Send({"SHARD", "PLAN", "SLOTS"}));
   MovePlan plan;
@@ -323,8 +327,8 @@ Status ShowPlan(DirectoryClient* directory, shards::ShardId only_source) {
   return {};
 }
 
-// Executes the moves of the plan in order. Returns kBusy if somebody else has moved slots, which makes the rest of the
-// plan obsolete.
+// Executes the moves of the plan in order. Returns kBusy if somebody else has moved slots, which
+// makes the rest of the plan obsolete.
 Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology& planned_for) {
   shards::SlotSet moved;
   for (size_t i = 0; i < plan.size(); ++i) {
@@ -348,8 +352,8 @@ Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology
   return {};
 }
 
-// Fetches a plan and carries it out, and plans again only if other migrations interfere. It does not repeat until the
-// plan is empty, because under writes that may never happen.
+// Fetches a plan and carries it out, and plans again only if other migrations interfere. It does
+// not repeat until the plan is empty, because under writes that may never happen.
 Status FollowPlan(DirectoryClient* directory, shards::ShardId only_source) {
   for (int round = 1;; ++round) {
     KIWI_ASSIGN_OR_RETURN(Topology topology, directory->Read());
@@ -374,7 +378,8 @@ bool HasNodeAt(const Shard& shard, const std::string& raft_address) {
   return std::ranges::count(shard.nodes, raft_address, &ShardNode::raft_address) != 0;
 }
 
-// Prints how much data a new shard would get. This is an estimate, because the server plans only for existing shards.
+// Prints how much data a new shard would get. This is an estimate, because the server plans only
+// for existing shards.
 Status PreviewAddition(DirectoryClient* directory, const std::string& raft_address) {
   KIWI_ASSIGN_OR_RETURN(const Topology topology, directory->Read());
   int64_t bytes = 0;
@@ -416,8 +421,8 @@ Status EvenOut(DirectoryClient* directory) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, shards::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
-  // Ask for one more plan only to get its error: if a full shard has cut the last plan short, the server refuses and
-  // says why.
+  // Ask for one more plan only to get its error: if a full shard has cut the last plan short, the
+  // server refuses and says why.
   const Status further = FetchPlan(directory, shards::kNoShard).status();
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
@@ -446,7 +451,8 @@ Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run,
   const Shard* const shard = topology.Find(id);
   Report({{"shard", id}});
   if (shard == nullptr) {
-    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts a removed one and refuses an unused one.
+    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts a removed one and refuses
+    // an unused one.
     KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
     PrintLine(fmt::format("Shard {} is removed already.", id));
     return {};

@@ -1,7 +1,9 @@
-// `kiwi-ctl shard add`, `shard remove` and `rebalance`, and the client of shard 1 through which they move slots.
+// `kiwi-ctl shard add`, `shard remove` and `rebalance`, and the client of shard 1 through which
+// they move slots.
 //
-// The commands leave the balancer on, because an interrupted command could not turn it back on. Instead they follow
-// the balancer's own plan, wait for its migrations, and ask for a new plan whenever it has moved slots.
+// The commands leave the balancer on, because an interrupted command could not turn it back on.
+// Instead they follow the balancer's own plan, wait for its migrations, and ask for a new plan
+// whenever it has moved slots.
 #pragma once
 
 #include <cstdint>
@@ -23,21 +25,21 @@ namespace kiwi::ctl {
 // Talks to the leader of shard 1, which keeps the directory and runs the planner. Not thread-safe.
 class DirectoryClient {
  public:
-  // `options.nodes` may belong to any shard, or to a cluster without shards. Waiting ends with kAborted once
-  // `interrupted`, which may be empty, returns true.
+  // `options.nodes` may belong to any shard, or to a cluster without shards. Waiting ends with
+  // kAborted once `interrupted`, which may be empty, returns true.
   DirectoryClient(ClusterClientOptions options, Clock* clock,
                   std::function<bool()> interrupted = {});
 
-  // Sends an idempotent command to the leader of shard 1 or of `shard`, and repeats it after a failover. An error reply
-  // becomes kInvalidArgument, and a timeout kUnavailable.
+  // Sends an idempotent command to the leader of shard 1 or of `shard`, and repeats it after a
+  // failover. An error reply becomes kInvalidArgument, and a timeout kUnavailable.
   Result<Value> Send(const std::vector<std::string>& command);
   Result<Value> Send(const Shard& shard, const std::vector<std::string>& command);
 
   Result<Topology> Read();
   // Makes a shard of the nodes with these raft addresses, and returns its number.
   Result<shards::ShardId> AddShard(std::vector<std::string> nodes);
-  // Polls the topology until `reached` holds for it, and returns it. A migration may take any time, so this
-  // gives up only when a shard has been down for the timeout.
+  // Polls the topology until `reached` holds for it, and returns it. A migration may take any time,
+  // so this gives up only when a shard has been down for the timeout.
   Result<Topology> Await(FunctionRef<bool(const Topology&)> reached);
 
   const ClusterClientOptions& options() const { return options_; }
@@ -66,25 +68,28 @@ struct SlotMove {
 // Returns the entries of a reply to CLUSTER GETSLOTMIGRATIONS that are exports and have not ended.
 std::vector<Value> RunningExports(const Value& migrations);
 
-// Moves the slots with CLUSTER MIGRATESLOTS, and returns once the directory shows the new owner. A migration that fails
-// after a change of leader is repeated. Returns kBusy if another migration interferes, and the server's message for any
-// other failure. `report` receives lines about the progress.
+// Moves the slots with CLUSTER MIGRATESLOTS, and returns once the directory shows the new owner. A
+// migration that fails after a change of leader is repeated. Returns kBusy if another migration
+// interferes, and the server's message for any other failure. `report` receives lines about the
+// progress.
 Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
                  FunctionRef<void(const std::string&)> report);
 
 // --- the commands ---
 
-// Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it changes nothing.
+// Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it
+// changes nothing.
 
-// Makes a shard of the uninitialized nodes with these raft addresses, unless they are one, and waits until it serves.
-// With `rebalance`, it then moves slots there.
+// Makes a shard of the uninitialized nodes with these raft addresses, unless they are one, and
+// waits until it serves. With `rebalance`, it then moves slots there.
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run);
 
 // Asks for consent, moves all slots off a shard, and removes it. Succeeds if it was removed before.
 Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run, bool yes);
 
-// Removes the shard that has a node with this raft address. Succeeds if there is none, so it can be repeated.
+// Removes the shard that has a node with this raft address. Succeeds if there is none, so it can be
+// repeated.
 Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run,
                      bool yes);
 

@@ -82,7 +82,8 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
 }
 
 Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock) {
-  // `client` is passed only so that SendToAny reports a broken connection as kNetwork rather than kUnknownOutcome.
+  // `client` is passed only so that SendToAny reports a broken connection as kNetwork rather than
+  // kUnknownOutcome.
   std::unique_ptr<Client> client;
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(options, clock).SendToAny({"SHARD", "STATUS"}, &client));

@@ -55,8 +55,9 @@ Result<shards::SlotSet> ParseSlots(std::string_view text);
 // Formats slots for people: a long list of ranges is cut short.
 std::string DescribeSlots(const shards::SlotSet& slots);
 
-// Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command, yields a
-// topology without shards. Other errors, such as a missing permission, become kInvalidArgument.
+// Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command,
+// yields a topology without shards. Other errors, such as a missing permission, become
+// kInvalidArgument.
 Result<Topology> ParseTopology(const Value& reply, bool tls);
 
 // Asks the first of `options.nodes` that answers. This needs no leader.
@@ -65,8 +66,8 @@ Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock)
 // Asks `node` once, and waits only briefly for it.
 Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& options);
 
-// Returns `options` with the nodes of `shard` in place of its own, the leader first. A ClusterClient with
-// these options acts on that shard.
+// Returns `options` with the nodes of `shard` in place of its own, the leader first. A
+// ClusterClient with these options acts on that shard.
 ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options);
 
 }  // namespace kiwi::ctl

@@ -5,8 +5,9 @@
 // element counts. Ten million small list elements make 40,000 chunks in 400 groups. A change writes
 // one group.
 //
-// Copies of a directory share its groups and chunks, which are copied on write. So a checkpoint or a long read can
-// take a snapshot at the cost of one reference per group, and read it without a lock.
+// Copies of a directory share its groups and chunks, which are copied on write. So a checkpoint or
+// a long read can take a snapshot at the cost of one reference per group, and read it without a
+// lock.
 #pragma once
 
 #include <algorithm>
@@ -77,8 +78,8 @@ class ChunkDirectory {
 
   // --- changes ---
 
-  // Returns the chunk for changing, after copying it if it is shared. The caller must then store the changed or
-  // replaced chunk with Put.
+  // Returns the chunk for changing, after copying it if it is shared. The caller must then store
+  // the changed or replaced chunk with Put.
   Chunk* Take(const Place& place);
   void Put(const Place& place, Chunk* chunk);
   // Adds the chunk before `place`, which may be at the end. Returns where it is.
@@ -110,8 +111,8 @@ class ChunkDirectory {
     Group* group;
     size_t count;  // of elements
   };
-  // A vector of Entry that takes 16 bytes, where std::vector takes 24. That matters because every large list has
-  // one, and most have a single group.
+  // A vector of Entry that takes 16 bytes, where std::vector takes 24. That matters because every
+  // large list has one, and most have a single group.
   class Entries {
    public:
     Entries() = default;
@@ -274,7 +275,8 @@ void ChunkDirectory<Chunk>::Unref(Group* group) {
 template <typename Chunk>
 auto ChunkDirectory<Chunk>::Own(size_t index) -> Group& {
   Group*& group = groups_[index].group;
-  // If this directory holds the only reference, no other thread can add one, so the group is safe to change.
+  // If this directory holds the only reference, no other thread can add one, so the group is safe
+  // to change.
   if (group->refs.load(std::memory_order_acquire) == 1) return *group;
   Group* const own = new (Allocate(GroupBytes(group->size))) Group;
   own->size = group->size;
@@ -373,8 +375,8 @@ auto ChunkDirectory<Chunk>::Insert(const Place& at, Chunk* chunk) -> Place {
   if (groups_.empty()) {
     AddGroup(0);
   } else if (groups_[place.group].group->size == Group::kMax) {
-    // The group is full. For an insertion at the start or end of the directory, start a new group, so that repeated
-    // pushes leave full groups behind. Otherwise split the group in half.
+    // The group is full. For an insertion at the start or end of the directory, start a new group,
+    // so that repeated pushes leave full groups behind. Otherwise split the group in half.
     const bool at_end = place.slot == Group::kMax && place.group + 1 == groups_.size();
     const bool at_begin = place.slot == 0;
     const size_t keep = at_end ? Group::kMax : at_begin ? 0 : Group::kMax / 2;

@@ -15,9 +15,9 @@
 
 namespace kiwi::keyspace {
 
-// The expiry times of one hash's fields, which are identified by their position in the HashTable. Times refer to
-// the replicated clock, and a field has expired once its time is at or before `now_ms`. Copying is cheap, and a
-// copy can be read without a lock.
+// The expiry times of one hash's fields, which are identified by their position in the HashTable.
+// Times refer to the replicated clock, and a field has expired once its time is at or before
+// `now_ms`. Copying is cheap, and a copy can be read without a lock.
 class FieldExpiries {
  public:
   FieldExpiries() = default;
@@ -26,7 +26,8 @@ class FieldExpiries {
   ~FieldExpiries() { ResizeFew(0); }
 
   size_t size() const { return many_ ? many_->by_time.size() : few().size(); }
-  // The first and last fields to expire. Require size() > 0. Among equal times, the lowest position is first.
+  // The first and last fields to expire. Require size() > 0. Among equal times, the lowest position
+  // is first.
   size_t first_position() const { return first().position; }
   int64_t first_ms() const { return first().at_ms; }
   int64_t last_ms() const { return (many_ ? many_->by_time.back() : few().back()).at_ms; }
@@ -39,16 +40,18 @@ class FieldExpiries {
   bool HasExpired(size_t position, int64_t now_ms) const;
   // Returns the earliest time after `now_ms`, or kNoExpiry.
   int64_t NextAfter(int64_t now_ms) const;
-  // Count the expired fields, or list their positions in ascending order. Linear in the number of expired fields.
+  // Count the expired fields, or list their positions in ascending order. Linear in the number of
+  // expired fields.
   size_t CountExpired(int64_t now_ms, size_t count_max = SIZE_MAX) const;
   std::vector<uint32_t> ExpiredPositions(int64_t now_ms) const;
 
-  // Sets the field's expiry time, which must not be negative, or removes it if `at_ms` is kNoExpiry.
+  // Sets the field's expiry time, which must not be negative, or removes it if `at_ms` is
+  // kNoExpiry.
   void Set(size_t position, int64_t at_ms);
 
   void Save(ValueSink& out) const;
-  // Reads what Save has written for a hash of `fields` fields, into an empty object. Returns false if the bytes are
-  // malformed.
+  // Reads what Save has written for a hash of `fields` fields, into an empty object. Returns false
+  // if the bytes are malformed.
   [[nodiscard]] bool Load(size_t fields, ValueSource& in);
 
  private:
@@ -81,9 +84,9 @@ class FieldExpiries {
   // Visits the expired fields until `visit` returns false.
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
-  // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries are kept in the plain array few_, because
-  // the two containers of Many would add much to a small hash. few_[0] is a header whose `position` holds the
-  // count; the entries after it are sorted by TimeOf.
+  // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries are kept in the plain array
+  // few_, because the two containers of Many would add much to a small hash. few_[0] is a header
+  // whose `position` holds the count; the entries after it are sorted by TimeOf.
   Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };

@@ -120,8 +120,8 @@ void FieldIndex::Split(uint32_t hash) {
 void FieldIndex::GrowFor(uint32_t hash) {
   Segment* segment = SegmentFor(hash);
   if (!Full(segment->count, segment->capacity)) return;
-  // Split a large segment, unless the directory is already large compared with count_, which means that hashes
-  // collide. Then grow the segment instead.
+  // Split a large segment, unless the directory is already large compared with count_, which means
+  // that hashes collide. Then grow the segment instead.
   if (segment->bytes() >= kSplitBytes && segment->depth < kDepthMax &&
       directory_.size() <= 64 + count_ / 64) {
     Split(hash);
@@ -149,8 +149,8 @@ void FieldIndex::Insert(uint32_t hash, uint32_t position) {
 void FieldIndex::Erase(uint32_t hash, uint32_t position) {
   Place* gone = PlaceOf(hash, position);
   Segment* segment = SegmentFor(hash);
-  // Backward-shift deletion: a probe stops at an empty place, so move later entries of the probe sequence into the
-  // gap.
+  // Backward-shift deletion: a probe stops at an empty place, so move later entries of the probe
+  // sequence into the gap.
   auto gap = static_cast<uint32_t>(gone - segment->places());
   for (uint32_t i = segment->Next(gap); segment->places()[i].position_plus_1 != 0;
        i = segment->Next(i)) {

@@ -73,7 +73,8 @@ class FieldIndex {
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
-  // Resize, Split and Replace free the segment that holds `hash`, and point the directory to its replacements.
+  // Resize, Split and Replace free the segment that holds `hash`, and point the directory to its
+  // replacements.
   void Resize(uint32_t hash, size_t bytes);
   void Split(uint32_t hash);
   void Replace(uint32_t hash, Segment* lower, Segment* upper);

@@ -15,8 +15,8 @@
 
 namespace kiwi::keyspace {
 
-// One field of a HashTable, in one allocation: a reference count, then the length-prefixed field and value, as in
-// checkpoints. For a short set member, that is 16 bytes.
+// One field of a HashTable, in one allocation: a reference count, then the length-prefixed field
+// and value, as in checkpoints. For a short set member, that is 16 bytes.
 class FieldNode {
  public:
   static FieldNode* New(std::string_view field, std::string_view value);
@@ -116,8 +116,8 @@ class HashTable final : public PiecedBody {
   void Append(FieldNode* node);
   void ResizeChunks(size_t capacity);
 
-  // There can be many small tables, so the members fill an allocator size class (80 bytes) exactly. That is why the
-  // arrays are plain pointers: std::vector would add 40 bytes.
+  // There can be many small tables, so the members fill an allocator size class (80 bytes) exactly.
+  // That is why the arrays are plain pointers: std::vector would add 40 bytes.
   const uint64_t hash_seed_;
   uint32_t size_ = 0;
   uint32_t chunks_capacity_ = 0;

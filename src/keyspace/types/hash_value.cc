@@ -244,8 +244,8 @@ size_t HashWriter::RemoveExpired(size_t count_max) {
   if (edit_.object() == nullptr || !edit_.object()->has_expiring_fields()) return 0;
   const size_t count = edit_.object()->field_expiries()->CountExpired(now_ms_, count_max);
   if (count == 0) return 0;
-  // Edit removes a hash whose fields have all expired, so at least one field is live and the table cannot become
-  // empty.
+  // Edit removes a hash whose fields have all expired, so at least one field is live and the table
+  // cannot become empty.
   ChangeTable([&](HashTable& table) {
     for (size_t removed = 0; removed < count; ++removed) {
       const size_t i = table.field_expiries()->first_position();
@@ -460,7 +460,8 @@ LiveFields::LiveFields(const Db& db, const Object& object) : stored_(object) {
 }
 
 HashField LiveFields::At(size_t i) const {
-  // Count the expired fields that lie before the i-th live one: those with at most i live fields before them.
+  // Count the expired fields that lie before the i-th live one: those with at most i live fields
+  // before them.
   const auto upper = std::ranges::partition_point(expired_, [&](const uint32_t& position) {
     return position - static_cast<size_t>(&position - expired_.data()) <= i;
   });

@@ -47,9 +47,10 @@ class HashReader {
   std::optional<std::string_view> Get(std::string_view field) const;
   HashField At(size_t i) const;  // i < size(); O(1) when large, O(i) when packed
   void ForEach(FunctionRef<void(HashField)> visit) const;
-  // Visits about `count` fields from `cursor`, and returns the next cursor (0 at the end), like Db::Scan. Each
-  // field that exists throughout the scan is visited at least once; a packed hash is visited in one call. The scan
-  // runs from the last field to the first, because a deletion moves the last field into the gap.
+  // Visits about `count` fields from `cursor`, and returns the next cursor (0 at the end), like
+  // Db::Scan. Each field that exists throughout the scan is visited at least once; a packed hash is
+  // visited in one call. The scan runs from the last field to the first, because a deletion moves
+  // the last field into the gap.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
 
  private:
@@ -57,8 +58,8 @@ class HashReader {
 };
 
 // Changes the hash at key, creating it at the first Set and deleting the key with the last field.
-// The key is missing or a hash (the caller has checked the type). Keeps the key's time to live. Expired fields
-// count as missing, except in size().
+// The key is missing or a hash (the caller has checked the type). Keeps the key's time to live.
+// Expired fields count as missing, except in size().
 class HashWriter {
  public:
   // Limits of the packed encoding.
@@ -77,8 +78,8 @@ class HashWriter {
   std::optional<std::string_view> Get(std::string_view field) const;
   // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Sets a field, and returns true if it is new. `at_ms` is its expiry time, kNoExpiry or kKeepExpiry. If that
-  // time has passed, the caller must ensure that another field stays live.
+  // Sets a field, and returns true if it is new. `at_ms` is its expiry time, kNoExpiry or
+  // kKeepExpiry. If that time has passed, the caller must ensure that another field stays live.
   bool Set(std::string_view field, std::string_view value, int64_t at_ms = kNoExpiry);
   // Sets the expiry time of an existing field. `at_ms` must be kNoExpiry or in the future.
   void SetExpiry(std::string_view field, int64_t at_ms);
@@ -159,8 +160,9 @@ class PackedHash {
 // --- live fields ---
 //
 // LiveHash and LiveFields read a hash as clients see it, without the fields that have expired at
-// db.access().now_ms. The key's stripe must be held, and views stay valid until the hash is changed. If a field
-// that they read has expired since then, they report the hash to AccessContext::due.
+// db.access().now_ms. The key's stripe must be held, and views stay valid until the hash is
+// changed. If a field that they read has expired since then, they report the hash to
+// AccessContext::due.
 
 // Looks up single live fields, at a cost that does not depend on how many fields have expired.
 class LiveHash {

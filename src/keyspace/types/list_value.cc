@@ -72,8 +72,8 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
   removed_ = tail.substr(0, tail.size() - rest.size());
   header_.count = static_cast<uint16_t>(header_.count - removed + added);
   Spot mark = found.mark;
-  // If the marked element lies after the changed range, keep the mark on it and adjust the mark's index and offset.
-  // Do not keep a mark at the end of the block, where it saves no scanning.
+  // If the marked element lies after the changed range, keep the mark on it and adjust the mark's
+  // index and offset. Do not keep a mark at the end of the block, where it saves no scanning.
   const size_t moved = header_.mark_index - removed + added;
   if (header_.mark_index >= at + removed && header_.mark_index > at && moved < header_.count) {
     mark = {moved, header_.mark_offset - removed_.size() + packed_.size()};
@@ -220,7 +220,8 @@ void LargeList::Replace(size_t rank, std::string_view element) {
   const Place place = chunks_.Find(rank);
   const PackedList list = chunks_.At(place).list();
   const size_t at = rank - place.first;
-  // A block with one element has no size limit. If the new element is smaller, the block may now merge.
+  // A block with one element has no size limit. If the new element is smaller, the block may now
+  // merge.
   if (list.size() == 1) {
     Change(place, at, 1, element, 1);
     return JoinWithNeighbour(place);
@@ -471,8 +472,8 @@ void ListWriter::ChangeLarge(FunctionRef<void(LargeList&)> change) {
   change(list);
   edit_.AddBytes(static_cast<int64_t>(list.memory_bytes()) - before);
   if (list.size() == 0) return edit_.Remove();
-  // Return to the packed encoding only at half its size limit, so that a list near the limit does not convert back
-  // and forth.
+  // Return to the packed encoding only at half its size limit, so that a list near the limit does
+  // not convert back and forth.
   const PackedList first = list.chunks().At({}).list();
   const std::string_view block = first.block();
   if (first.size() < list.size() || block.size() > kInlineValueMax / 2) return;
@@ -541,7 +542,8 @@ size_t ListWriter::EraseEqual(std::string_view text, size_t limit, bool from_end
   const std::string_view element = packed.bytes();
   size_t erased = 0;
   if (large() != nullptr) {
-    // ChangeLarge always reports the key as changed, so call it only if there is something to erase.
+    // ChangeLarge always reports the key as changed, so call it only if there is something to
+    // erase.
     bool found = false;
     ListReader(*edit_.object()).FindEqual(0, size(), from_end, text, [&](size_t) {
       found = true;

@@ -1,4 +1,5 @@
-// Lists: small ones packed in one block inside the object ("listpack"), larger ones in a LargeList beside it
+// Lists: small ones packed in one block inside the object ("listpack"), larger ones in a LargeList
+// beside it
 // ("quicklist"). The object is of Type::kList; mutations need the key's stripe held exclusively.
 #pragma once
 
@@ -59,8 +60,8 @@ class PackedList {
     for (; begin < end; ++begin) visit(Take(&rest));
   }
 
-  // A planned edit of a block: replaces `removed` elements at position `at` with the `added` elements in `packed`.
-  // The block and `packed` must stay valid until Apply.
+  // A planned edit of a block: replaces `removed` elements at position `at` with the `added`
+  // elements in `packed`. The block and `packed` must stay valid until Apply.
   class Change {
    public:
     Change(PackedList list, size_t at, size_t removed, std::string_view packed, size_t added);
@@ -152,8 +153,8 @@ class LargeList final : public Body {
   // `element` is in the packed encoding (listpack.h), here and below.
   void Insert(size_t rank, std::string_view element);
   void Replace(size_t rank, std::string_view element);
-  // Erases the elements of [begin, end). Returns the chunks that were cut out whole, so that the caller can free
-  // them in the background.
+  // Erases the elements of [begin, end). Returns the chunks that were cut out whole, so that the
+  // caller can free them in the background.
   ListChunks Erase(size_t begin, size_t end);
   // Passes the packed first or last element to `show`, and erases it. Returns false, and does
   // nothing, if it is alone in its block.
@@ -195,8 +196,8 @@ enum ListEncoding : uint8_t {
   kListLarge = 1,   // a LargeList
 };
 
-// Reads a list. Views stay valid until the list is changed. An integer element is formatted into `scratch`, and its
-// view is valid until the next use of `scratch`.
+// Reads a list. Views stay valid until the list is changed. An integer element is formatted into
+// `scratch`, and its view is valid until the next use of `scratch`.
 class ListReader {
  public:
   explicit ListReader(const Object& object);
@@ -221,8 +222,8 @@ class ListReader {
   PackedList packed_;
 };
 
-// Changes the list at key, creating it at the first Insert and deleting the key with the last element. The
-// key is missing or a list (the caller has checked the type). Keeps the time to live.
+// Changes the list at key, creating it at the first Insert and deleting the key with the last
+// element. The key is missing or a list (the caller has checked the type). Keeps the time to live.
 class ListWriter {
  public:
   ListWriter(Db& db, std::string_view key);

@@ -9,8 +9,8 @@
 
 namespace kiwi::keyspace {
 
-// Compares many strings with one fixed string. Checks the last 8 bytes first, because strings in a collection often
-// share a prefix but rarely a suffix.
+// Compares many strings with one fixed string. Checks the last 8 bytes first, because strings in a
+// collection often share a prefix but rarely a suffix.
 class StringMatcher {
  public:
   explicit StringMatcher(std::string_view text) : text_(text), end_(IsLong() ? EndOf(text) : 0) {}
@@ -32,7 +32,8 @@ class StringMatcher {
   const uint64_t end_;
 };
 
-// Reads varints, strings and doubles from a packed block. Does no bounds checks, so the block must be valid.
+// Reads varints, strings and doubles from a packed block. Does no bounds checks, so the block must
+// be valid.
 class PackedReader {
  public:
   explicit PackedReader(std::string_view block)

@@ -16,7 +16,8 @@
 
 namespace kiwi::keyspace {
 
-// The encodings of a set, in addition to those of a hash. The numbers are part of the stored format.
+// The encodings of a set, in addition to those of a hash. The numbers are part of the stored
+// format.
 enum SetEncoding : uint8_t {
   kSetInts = 3,      // a block of integers (SortedInts)
   kSetIntsBlob = 4,  // the same block in a Blob
@@ -43,7 +44,8 @@ class SortedInts {
   std::string_view block_;
 };
 
-// Reads a set. Views stay valid until the set is changed, but a member of an intset only until the next call.
+// Reads a set. Views stay valid until the set is changed, but a member of an intset only until the
+// next call.
 class SetReader {
  public:
   explicit SetReader(const Object& object);
@@ -75,8 +77,8 @@ struct MembersAsFields {
   }
 };
 
-// Changes the set at key, creating it at the first Add and deleting the key with the last member. The
-// key is missing or a set (the caller has checked the type). Keeps the time to live.
+// Changes the set at key, creating it at the first Add and deleting the key with the last member.
+// The key is missing or a set (the caller has checked the type). Keeps the time to live.
 class SetWriter {
  public:
   SetWriter(Db& db, std::string_view key);

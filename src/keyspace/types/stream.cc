@@ -19,7 +19,8 @@ bool IsFull(const StreamLeaf& leaf, size_t bytes, const KeyspaceOptions& options
   return entries_max > 0 && int64_t{leaf.live()} + leaf.deleted() >= entries_max;
 }
 
-// Returns true if the first leaf of a stream with `size` entries lies wholly before the trim's bound.
+// Returns true if the first leaf of a stream with `size` entries lies wholly before the trim's
+// bound.
 bool RemovesWhole(const StreamTrim& trim, const StreamLeaf& leaf, uint64_t size) {
   return trim.by == StreamTrim::By::kLength ? size - leaf.live() >= trim.length
                                             : leaf.last() < trim.id;
@@ -96,8 +97,8 @@ const StreamEntry* StreamLookup::Find(StreamId id) {
     }
     return true;
   };
-  // Start a new search unless `id` lies ahead in the current leaf. Also do so if that leaf runs out: when it ends
-  // with deleted entries, its id range may overlap the next leaf's.
+  // Start a new search unless `id` lies ahead in the current leaf. Also do so if that leaf runs
+  // out: when it ends with deleted entries, its id range may overlap the next leaf's.
   if (!reader_ || id < entry_.id || id > leaf_->last() || !advance()) {
     reader_.reset();
     const Cow<StreamLeaf>* const found = entries_.leaves_.AtOrBefore(id);
@@ -119,8 +120,8 @@ void Stream::Add(StreamId id, std::span<const std::string_view> fields,
                  const KeyspaceOptions& options) {
   size_t bytes = 0;
   for (const std::string_view field : fields) bytes += field.size();
-  // Drop a last leaf that starts at or after `id`, or the leaves would be out of order. Such a leaf has no live
-  // entries: trimming emptied it, and XSETID then lowered last_id.
+  // Drop a last leaf that starts at or after `id`, or the leaves would be out of order. Such a leaf
+  // has no live entries: trimming emptied it, and XSETID then lowered last_id.
   if (!leaves_.empty() && id <= leaves_.back()->first()) {
     const StreamId first = leaves_.back()->first();
     leaf_bytes_ -= BytesOf(*leaves_.back());
@@ -255,7 +256,8 @@ void Stream::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
   groups_.ChangeEach([&](Cow<StreamGroup>& group) { group.Own().ConvertTimes(convert); });
 }
 
-// Clients can set entries_added and entries_read to any value, so the arithmetic on them may wrap, as in Redis.
+// Clients can set entries_added and entries_read to any value, so the arithmetic on them may wrap,
+// as in Redis.
 int64_t Stream::EntriesAddedUpTo(StreamId id) const {
   if (entries_added == 0) return 0;
   if (size_ == 0 && id <= last_id) return static_cast<int64_t>(entries_added);
@@ -268,7 +270,8 @@ int64_t Stream::EntriesAddedUpTo(StreamId id) const {
 
 void Stream::NoteRead(StreamGroup& group, StreamId id) const {
   if (id <= group.last_id) return;
-  // Incrementing entries_read is right only if no entry was trimmed or deleted before the group read it.
+  // Incrementing entries_read is right only if no entry was trimmed or deleted before the group
+  // read it.
   const bool missed_none = group.last_id >= first_entry_ && !MayHaveGapsFrom(group.last_id);
   if (group.entries_read != StreamGroup::kUnknown && missed_none) {
     group.entries_read = static_cast<int64_t>(static_cast<uint64_t>(group.entries_read) + 1);

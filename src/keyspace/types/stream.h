@@ -1,5 +1,5 @@
-// A stream: its entries, packed in leaves, its last id and counters, and its consumer groups. Copies are cheap,
-// because the parts are copied on write.
+// A stream: its entries, packed in leaves, its last id and counters, and its consumer groups.
+// Copies are cheap, because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -68,7 +68,8 @@ class StreamLookup {
   StreamEntry entry_;
 };
 
-// Says which of the oldest entries XTRIM removes: all beyond a maximum length, or all below a minimum id.
+// Says which of the oldest entries XTRIM removes: all beyond a maximum length, or all below a
+// minimum id.
 struct StreamTrim {
   enum class By : uint8_t { kNothing, kLength, kId };
   By by = By::kNothing;
@@ -100,8 +101,8 @@ class Stream : public StreamEntries {
   bool Remove(StreamId id);
   // Returns true if Trim would remove an entry.
   bool Trims(const StreamTrim& trim) const;
-  // Removes the oldest entries and returns their number. If many leaves are removed, they go to *garbage, for the
-  // caller to free in the background.
+  // Removes the oldest entries and returns their number. If many leaves are removed, they go to
+  // *garbage, for the caller to free in the background.
   uint64_t Trim(const StreamTrim& trim, std::shared_ptr<void>* garbage);
   // Appends an untrusted leaf. Returns false if it is malformed.
   bool LoadLeaf(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
@@ -128,14 +129,15 @@ class Stream : public StreamEntries {
   // Returns the state of XADD IDMP for changing. Creates it with `limits` if there is none.
   StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
 
-  // Returns how many entries were ever added up to and including `id`, or StreamGroup::kUnknown if deletions make
-  // that impossible to tell.
+  // Returns how many entries were ever added up to and including `id`, or StreamGroup::kUnknown if
+  // deletions make that impossible to tell.
   int64_t EntriesAddedUpTo(StreamId id) const;
   // Returns true if XDEL may have removed an entry at or after `id`.
   bool MayHaveGapsFrom(StreamId id) const {
     return size_ > 0 && max_deleted_id != StreamId() && id <= max_deleted_id;
   }
-  // Advances the group's last_id and entries_read to `id`, which must be the next entry that it reads.
+  // Advances the group's last_id and entries_read to `id`, which must be the next entry that it
+  // reads.
   void NoteRead(StreamGroup& group, StreamId id) const;
   // Returns how many entries the group has not read yet, if that is known.
   std::optional<int64_t> Lag(const StreamGroup& group) const;

@@ -1,5 +1,5 @@
-// A consumer group of a stream: how far it has read, its consumers, and the entries that were delivered and not
-// acknowledged yet. Copies are cheap, because the parts are copied on write.
+// A consumer group of a stream: how far it has read, its consumers, and the entries that were
+// delivered and not acknowledged yet. Copies are cheap, because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -29,7 +29,8 @@ struct StreamConsumer {
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
-// PendingEntry::consumer points here if XNACK has released the entry. Compared by address, not by content.
+// PendingEntry::consumer points here if XNACK has released the entry. Compared by address, not by
+// content.
 inline const std::string kNoConsumer;
 
 struct PendingEntry {
@@ -38,15 +39,15 @@ struct PendingEntry {
   StreamId id;
   int64_t delivered_ms = 0;  // For a released entry, its ReleasedEntry::turn instead.
   uint64_t deliveries = 0;
-  // Points to StreamConsumer::name, which all copies of the consumer share, or to kNoConsumer. A consumer is
-  // removed only together with its pending entries.
+  // Points to StreamConsumer::name, which all copies of the consumer share, or to kNoConsumer. A
+  // consumer is removed only together with its pending entries.
   const std::string* consumer = nullptr;
 };
 // Trivial copies matter, because each insertion or removal shifts about half a chunk of entries.
 static_assert(std::is_trivially_copyable_v<PendingEntry>);
 
-// An entry that XNACK has released. Released entries are delivered again in order of `turn`, their order of
-// release.
+// An entry that XNACK has released. Released entries are delivered again in order of `turn`, their
+// order of release.
 struct ReleasedEntry {
   int64_t turn = 0;
   StreamId id;
@@ -79,16 +80,17 @@ class StreamGroup {
   const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
   const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null: there is none
 
-  // Sets the consumer's seen_ms, after creating the consumer if it is missing. The reference is valid until a
-  // consumer is created or removed.
+  // Sets the consumer's seen_ms, after creating the consumer if it is missing. The reference is
+  // valid until a consumer is created or removed.
   StreamConsumer& SeeConsumer(std::string_view consumer, int64_t now_ms);
   // Removes an existing consumer and its pending entries. Returns the number of those entries.
   size_t RemoveConsumer(std::string_view consumer);
 
-  // Makes the entry pending for `consumer`, taking it from any other. The caller must set delivered_ms and
-  // deliveries, which are 0 if the entry was not pending.
+  // Makes the entry pending for `consumer`, taking it from any other. The caller must set
+  // delivered_ms and deliveries, which are 0 if the entry was not pending.
   PendingEntry& Assign(StreamId id, StreamConsumer& consumer);
-  // Makes the entry pending without a consumer (XNACK), and queues it last among the released entries.
+  // Makes the entry pending without a consumer (XNACK), and queues it last among the released
+  // entries.
   PendingEntry& Release(StreamId id);
   PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
   bool RemovePending(StreamId id);  // false: it is not pending
@@ -111,7 +113,8 @@ class StreamGroup {
   bool Load(ValueSource& in);  // false: malformed
 
  private:
-  // Removes the entry's id from its consumer's pending list, or from released_. Leaves pending_ unchanged.
+  // Removes the entry's id from its consumer's pending list, or from released_. Leaves pending_
+  // unchanged.
   void Disown(const PendingEntry& entry);
 
   SortedChunks<PendingEntry, PendingId> pending_;

@@ -9,8 +9,8 @@ size_t BytesOfName(std::string_view name) {
   return AllocationSize(Cow<std::string>::kNodeBytes) + AllocationSize(name.size() + 1);
 }
 
-// Estimates a producer's memory from its record count alone. The real chunk layout would differ after loading a
-// checkpoint, and the size must not.
+// Estimates a producer's memory from its record count alone. The real chunk layout would differ
+// after loading a checkpoint, and the size must not.
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +

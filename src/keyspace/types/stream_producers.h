@@ -1,9 +1,9 @@
 // Remembers the recent messages of each producer of a stream, so that XADD IDMP can recognise a
 // duplicate. A record maps a message's idempotent id to the id of its entry.
 //
-// Two limits bound the records: their number per producer, and their age. The age is computed from the timestamp in
-// the entry's id. Find ignores an expired record, and later writes to the stream remove it. Copies are cheap,
-// because the parts are copied on write.
+// Two limits bound the records: their number per producer, and their age. The age is computed from
+// the timestamp in the entry's id. Find ignores an expired record, and later writes to the stream
+// remove it. Copies are cheap, because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -67,8 +67,8 @@ class StreamProducers {
   size_t record_count() const { return records_; }
   size_t memory_bytes() const;
 
-  // Returns the id of the entry that the producer's message created, or nullopt if its record is missing or has
-  // expired.
+  // Returns the id of the entry that the producer's message created, or nullopt if its record is
+  // missing or has expired.
   std::optional<StreamId> Find(std::string_view producer, std::string_view message,
                                int64_t unix_ms) const;
   // Adds or replaces a record. Drops the producer's oldest one if it then has too many.

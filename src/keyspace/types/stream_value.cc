@@ -52,7 +52,8 @@ StreamWriter::StreamWriter(Db& db, std::string_view key, Of changes) : edit_(db,
   if (changes == Of::kGroups) edit_.KeepUnwatched();
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kStream, "another type");
   if (edit_.object() == nullptr) {
-    // Copy the XADD IDMP limits into the new stream, so that a later change of the settings does not affect it.
+    // Copy the XADD IDMP limits into the new stream, so that a later change of the settings does
+    // not affect it.
     const StreamProducers::Limits limits = {static_cast<uint64_t>(options().stream_idmp_duration),
                                             static_cast<uint64_t>(options().stream_idmp_maxsize)};
     Stream stream;
@@ -104,7 +105,8 @@ Body* LoadStreamValue(uint8_t encoding, int home, uint64_t, ValueSource& in) {
 
 void DigestStream(const Object& object, Digest& digest) {
   digest.Add("stream");
-  // Digest::Add ignores order, which is safe here because each entry includes its id and each group its name.
+  // Digest::Add ignores order, which is safe here because each entry includes its id and each group
+  // its name.
   const Stream& stream = StreamOf(object);
   std::string part;
   StringSink sink(&part);

@@ -36,8 +36,8 @@ inline const Stream& StreamOf(const Object& object) {
 // be changed only through this object.
 class StreamWriter {
  public:
-  // The part of the stream that the writer changes. kGroups means only consumer groups, not entries. As in Redis,
-  // WATCH ignores such a change.
+  // The part of the stream that the writer changes. kGroups means only consumer groups, not
+  // entries. As in Redis, WATCH ignores such a change.
   enum class Of : uint8_t { kEntries, kGroups };
 
   StreamWriter(Db& db, std::string_view key, Of changes = Of::kEntries);

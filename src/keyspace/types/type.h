@@ -61,14 +61,15 @@ struct ElementRange {
 
 struct ElementCursor {
   size_t size = 0;  // of the whole value
-  // Visits the elements of the range. Call it only once. Views are valid during the visit; those from
-  // HoldElements on a sorted set are valid as long as the cursor.
+  // Visits the elements of the range. Call it only once. Views are valid during the visit; those
+  // from HoldElements on a sorted set are valid as long as the cursor.
   std::function<void(FunctionRef<void(const Element&)>)> for_each;
   bool is_held = false;  // reads a snapshot, and needs no lock
   bool has_expiring_fields = false;
 };
 
-// Returns a cursor over the value itself. Hold the stripe, and leave the value unchanged, until the visit ends.
+// Returns a cursor over the value itself. Hold the stripe, and leave the value unchanged, until the
+// visit ends.
 ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
 // Returns a cursor over a snapshot of the value. The stripe must be held during this call, and
 // released before the cursor is used.
@@ -88,8 +89,8 @@ struct TypeSpec {
   Body* (*load)(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
   // Adds the value, so that equal values have equal digests, whatever their encodings.
   void (*digest)(const Object& object, Digest& digest);
-  // Opens a cursor over the elements; null for a type without elements. If `hold` is not null and the encoding
-  // supports snapshots, the cursor reads a snapshot and has is_held set.
+  // Opens a cursor over the elements; null for a type without elements. If `hold` is not null and
+  // the encoding supports snapshots, the cursor reads a snapshot and has is_held set.
   ElementCursor (*cursor)(const Object& object, const ElementRange& range,
                           Keyspace* hold) = nullptr;
 };

@@ -33,8 +33,8 @@ class StringCursor {
   BlobCursor cursor_;
 };
 
-// Reads the fields at positions [begin, end) of a hash. For a packed hash, it ignores the range and reads all
-// fields.
+// Reads the fields at positions [begin, end) of a hash. For a packed hash, it ignores the range and
+// reads all fields.
 class HashCursor {
  public:
   HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
@@ -45,8 +45,8 @@ class HashCursor {
   HashCursor(const Db& db, const Object& object)
       : HashCursor(db, object, 0, HashReader(object).size()) {}
 
-  // Returns the number of fields that ForEach visits. If the cursor skips expired fields, this is correct only if
-  // it covers the whole hash.
+  // Returns the number of fields that ForEach visits. If the cursor skips expired fields, this is
+  // correct only if it covers the whole hash.
   size_t size() const;
   size_t begin() const { return begin_; }
   void ForEach(FunctionRef<void(HashField)> visit);

@@ -14,11 +14,13 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Nodes per chunk after loading or merging. The spare room keeps the next insertions from splitting every chunk.
+// Nodes per chunk after loading or merging. The spare room keeps the next insertions from splitting
+// every chunk.
 constexpr size_t kFilled = NodeChunk::kMax * 3 / 4;
 
-// Returns the position of the first node for which before(item) is false. The search is 5-way, not binary: the
-// nodes are scattered in memory, and prefetching four at once takes little longer than fetching one.
+// Returns the position of the first node for which before(item) is false. The search is 5-way, not
+// binary: the nodes are scattered in memory, and prefetching four at once takes little longer than
+// fetching one.
 template <typename Before>
 size_t FirstNot(const NodeChunk& chunk, Before before) {
   ScoredNode* const* nodes = chunk.nodes();
@@ -278,8 +280,8 @@ void ZsetTree::EraseInOrder(const ScoredMember& item) {
   NodeChunk* const chunk = order_.Take(place);
   chunk->Erase(chunk->Find(item));
   order_.Put(place, NodeChunk::Fit(chunk, chunk->size));
-  // Merge the chunk with a small neighbour. Try the previous one first, because members are often removed in
-  // ascending order, which leaves that one small.
+  // Merge the chunk with a small neighbour. Try the previous one first, because members are often
+  // removed in ascending order, which leaves that one small.
   const auto fits_next = [this](const NodeOrder::Place& lower) {
     const NodeOrder::Place upper = order_.Next(lower);
     return !order_.AtEnd(upper) && order_.At(lower).size + order_.At(upper).size <= kFilled;

@@ -1,6 +1,6 @@
-// The large form of a sorted set. Each member is an immutable node, which two structures point to. A ChunkDirectory
-// ordered by (score, member) serves queries by rank and score. An unordered array with a hash index serves lookups
-// by member, and its positions are the cursors of ZSCAN.
+// The large form of a sorted set. Each member is an immutable node, which two structures point to.
+// A ChunkDirectory ordered by (score, member) serves queries by rank and score. An unordered array
+// with a hash index serves lookups by member, and its positions are the cursors of ZSCAN.
 //
 // Chunks are reference counted and copied on write. So a checkpoint or a long read takes a snapshot
 // by referencing the chunks.

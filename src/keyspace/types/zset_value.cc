@@ -198,8 +198,8 @@ uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
     for (const ScoredMember& item : items()) visit(item);
     return 0;
   }
-  // Scan from the last position to the first. A removal moves the last member into the gap, so a forward scan could
-  // miss it.
+  // Scan from the last position to the first. A removal moves the last member into the gap, so a
+  // forward scan could miss it.
   uint64_t position = cursor == 0 ? size() : std::min<uint64_t>(cursor, size());
   for (count = std::max<size_t>(count, 1); position > 0 && count > 0; --count) {
     visit(tree_->AtPosition(static_cast<size_t>(--position)));

@@ -40,7 +40,8 @@ class PackedZset {
   Place Find(std::string_view member) const;
   // The members point into the block.
   std::vector<ScoredMember> Items() const;
-  // Returns a copy of the block with `item` added or its score updated. `old` must be Find(item.member).
+  // Returns a copy of the block with `item` added or its score updated. `old` must be
+  // Find(item.member).
   std::string With(const ScoredMember& item, const Place& old) const;
   std::string Without(const Place& place) const;
 
@@ -89,8 +90,9 @@ class ZsetReader {
   mutable std::vector<ScoredMember> items_;  // parsed from block_ on first use
 };
 
-// Changes the sorted set at key, creating it at the first Set and deleting the key with the last member.
-// The key is missing or a sorted set (the caller has checked the type). Keeps the time to live.
+// Changes the sorted set at key, creating it at the first Set and deleting the key with the last
+// member. The key is missing or a sorted set (the caller has checked the type). Keeps the time to
+// live.
 class ZsetWriter {
  public:
   ZsetWriter(Db& db, std::string_view key);
@@ -110,7 +112,8 @@ class ZsetWriter {
   void Set(std::string_view member, double score) { Set(Find(member), score); }
   bool Remove(std::string_view member);        // true if the member existed
   void RemoveRange(size_t begin, size_t end);  // ranks
-  // Replaces the value with a ZsetTree of `items`. If `items` is empty, the caller must add a member next.
+  // Replaces the value with a ZsetTree of `items`. If `items` is empty, the caller must add a
+  // member next.
   void ConvertToTree(const std::vector<ScoredMember>& items);
 
  private:

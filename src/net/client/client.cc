@@ -42,8 +42,8 @@ Value Convert(const redisReply& reply) {
   return value;
 }
 
-// Returns true if the error quotes `argument`, which may be a password. A server that does not know AUTH quotes the
-// arguments in its error, shortened and without line breaks.
+// Returns true if the error quotes `argument`, which may be a password. A server that does not know
+// AUTH quotes the arguments in its error, shortened and without line breaks.
 bool EchoesArgument(const Value& reply, std::string_view argument) {
   const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
   return reply.error_code() == "ERR" &&
@@ -156,8 +156,8 @@ Result<std::vector<Value>> Client::Commands(const std::vector<std::vector<std::s
 Result<std::vector<Value>> Client::Exchange(size_t count) {
   std::vector<Value> replies;
   if (const Status sent = SendUnsent(0); !sent.ok()) {
-    // If the server refused our certificate, it sent a TLS alert before closing. Prefer that error to the send
-    // error.
+    // If the server refused our certificate, it sent a TLS alert before closing. Prefer that error
+    // to the send error.
     const Status received = ReadReplies(&replies);
     return !received.ok() && tls_ != nullptr && !tls_->error().empty() ? received : sent;
   }
@@ -180,8 +180,9 @@ Status Client::Write(std::string_view bytes) {
 Result<size_t> Client::WriteSome(std::span<const iovec> pieces) {
   KIWI_RETURN_IF_ERROR(SendUnsent(MSG_DONTWAIT));
   if (has_unsent()) return size_t{0};
-  // Copy the bytes to unsent_ and report them all as accepted, even if the send is short. TLS may deliver bytes
-  // that it has not reported as written, and the caller must know every command that the server may have seen.
+  // Copy the bytes to unsent_ and report them all as accepted, even if the send is short. TLS may
+  // deliver bytes that it has not reported as written, and the caller must know every command that
+  // the server may have seen.
   for (const iovec& piece : pieces) {
     unsent_.append(static_cast<const char*>(piece.iov_base),
                    std::min(piece.iov_len, kChunkBytes - unsent_.size()));

@@ -56,8 +56,8 @@ struct ConnectOptions {
   std::string server_name = {};
 };
 
-// All methods except Connect fail only with kNetwork: the connection broke, and it is not known which
-// commands took effect. A server's error is a Value.
+// All methods except Connect fail only with kNetwork: the connection broke, and it is not known
+// which commands took effect. A server's error is a Value.
 class Client {
  public:
   // Connects and logs in. Returns kNetwork if nobody answers, and kInvalidArgument if the login or
@@ -84,10 +84,11 @@ class Client {
   // call it again whenever fd() is writable, with no pieces if there is nothing new.
   Result<size_t> WriteSome(std::span<const iovec> pieces);
   bool has_unsent() const { return !unsent_.empty(); }
-  // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the read would block.
-  // Poll fd() only after nullopt, because a TLS session may hold further bytes.
+  // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the
+  // read would block. Poll fd() only after nullopt, because a TLS session may hold further bytes.
   Result<std::optional<size_t>> ReadSome(char* out, size_t size);
-  // Appends the replies that have fully arrived, without waiting. Poll fd() to learn when to call it again.
+  // Appends the replies that have fully arrived, without waiting. Poll fd() to learn when to call
+  // it again.
   Status ReadReplies(std::vector<Value>* replies);
 
  private:

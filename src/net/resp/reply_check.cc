@@ -10,8 +10,8 @@ namespace {
 
 constexpr std::string_view kLineEnd = "\r\n";
 
-// Consumes one scalar, or the header of an aggregate. Returns how many nested values follow (0 for a scalar),
-// or nullopt if the bytes are malformed.
+// Consumes one scalar, or the header of an aggregate. Returns how many nested values follow (0 for
+// a scalar), or nullopt if the bytes are malformed.
 std::optional<uint64_t> SkipValue(std::string_view* bytes, int resp_version) {
   const std::string_view types = resp_version == 3 ? "+-:$*_,#(=~%" : "+-:$*";
   const size_t end = bytes->find_first_of(kLineEnd);

@@ -14,7 +14,8 @@ constexpr size_t kSmallBulk = 128;
 
 inline char* PutHeader(char* out, char type, int64_t value) {
   *out++ = type;
-  // Most headers hold one or two digits, which are several times faster to write by hand than with to_chars.
+  // Most headers hold one or two digits, which are several times faster to write by hand than with
+  // to_chars.
   if (value >= 0 && value < 100) {
     if (value >= 10) *out++ = static_cast<char>('0' + value / 10);
     *out++ = static_cast<char>('0' + value % 10);

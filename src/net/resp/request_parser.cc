@@ -61,7 +61,8 @@ ParseStatus RequestParser::Next(std::string_view input, const ParserLimits& limi
       if (args->size() == before) continue;
       *consumed = skipped;
     } else if (status == ParseStatus::kNeedMore && skipped > 0) {
-      // Forget the partial request, because its offsets depend on whether the caller drops the skipped bytes.
+      // Forget the partial request, because its offsets depend on whether the caller drops the
+      // skipped bytes.
       if (bytes_wanted_ > 0) bytes_wanted_ += skipped;
       Reset();
       *consumed = skipped;

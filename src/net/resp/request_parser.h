@@ -1,6 +1,6 @@
 // Parses RESP requests (arrays of bulk strings, and inline commands) from a byte stream that may be
-// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike in Valkey, the result never
-// depends on where the stream was split, even for a header line of over 64 KiB.
+// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike in Valkey, the result
+// never depends on where the stream was split, even for a header line of over 64 KiB.
 #pragma once
 
 #include <cstddef>

@@ -37,7 +37,8 @@ STACK_OF(X509) * ChainOf(SSL_CTX* context) {
   return chain;
 }
 
-// Stores the certificate's expiry and serial in `first` if it expires earlier than the one that `first` describes.
+// Stores the certificate's expiry and serial in `first` if it expires earlier than the one that
+// `first` describes.
 void KeepEarlier(const X509* certificate, Expiry* first) {
   if (certificate == nullptr || NotAfter(certificate) >= first->unix_s) return;
   first->unix_s = NotAfter(certificate);
@@ -63,7 +64,8 @@ Expiry CaExpiry(SSL_CTX* context) {
   return first;
 }
 
-// Password callback for OpenSSL: copies the configured password. Without it, OpenSSL would prompt on the terminal.
+// Password callback for OpenSSL: copies the configured password. Without it, OpenSSL would prompt
+// on the terminal.
 int CopyPassword(char* out, int size, int /*writing*/, void* password) {
   const auto* const text = static_cast<const std::string*>(password);
   if (text == nullptr || text->size() > static_cast<size_t>(size)) return -1;
@@ -154,8 +156,8 @@ bool IsInChain(SSL_CTX* context, const X509* certificate) {
   return false;
 }
 
-// Appends the intermediate certificates that are in the CA store but missing from the certificate's file.
-// The chain need not reach a root, because only the peer has to trust one.
+// Appends the intermediate certificates that are in the CA store but missing from the certificate's
+// file. The chain need not reach a root, because only the peer has to trust one.
 Status CompleteChain(SSL_CTX* context, const KeyPair& pair) {
   const std::string what = "the chain of the certificate " + pair.cert_file;
   const ChainCheck check = CheckOfOwn(context);
@@ -175,8 +177,8 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
   SSL_CTX* const context = shared.get();
   if (context == nullptr) return Unusable("OpenSSL");
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
-  // RELEASE_BUFFERS frees the buffers of idle connections. NO_AUTO_CHAIN avoids building the certificate chain in
-  // each handshake; CompleteChain builds it once.
+  // RELEASE_BUFFERS frees the buffers of idle connections. NO_AUTO_CHAIN avoids building the
+  // certificate chain in each handshake; CompleteChain builds it once.
   SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
   KIWI_RETURN_IF_ERROR(UseProtocols(context, options.protocols));
   if (!options.ciphers.empty() && SSL_CTX_set_cipher_list(context, options.ciphers.c_str()) != 1) {

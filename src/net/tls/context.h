@@ -26,8 +26,8 @@ struct ContextOptions {
   std::string ca_cert_file = {};
   std::string ca_cert_dir = {};
   bool verify_server = true;  // For tests only: false lets anyone pose as the server.
-  // This node's host name or address. If set, loading fails unless another node with the same CA certificates would
-  // accept our certificate for this host.
+  // This node's host name or address. If set, loading fails unless another node with the same CA
+  // certificates would accept our certificate for this host.
   std::string node_host = {};
 
   // Empty strings select the defaults of OpenSSL.
@@ -51,8 +51,8 @@ struct Expiry {
 // A context is immutable and thread-safe. Sessions may outlive it.
 class Context {
  public:
-  // Reads the files. Returns kConfig, with the name of the file, if one is unreadable, a key does not
-  // match its certificate, or a certificate of this process is not valid now.
+  // Reads the files. Returns kConfig, with the name of the file, if one is unreadable, a key does
+  // not match its certificate, or a certificate of this process is not valid now.
   static Result<std::shared_ptr<const Context>> Load(const ContextOptions& options);
 
   const std::vector<Expiry>& expiries() const { return expiries_; }

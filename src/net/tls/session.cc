@@ -16,16 +16,19 @@ namespace kiwi::tls {
 namespace {
 
 constexpr size_t kRecordBytes = SSL3_RT_MAX_PLAIN_LENGTH;
-// Write encrypts about this much per send call, which also limits what a session buffers when the socket is full.
+// Write encrypts about this much per send call, which also limits what a session buffers when the
+// socket is full.
 constexpr size_t kBatchBytes = 4 * kRecordBytes;
-// One Read takes at most about this much from the socket, unless its buffer is larger, so that a flood of empty
-// records cannot occupy the thread.
+// One Read takes at most about this much from the socket, unless its buffer is larger, so that a
+// flood of empty records cannot occupy the thread.
 constexpr size_t kReceiveBytesMax = 4 * kRecordBytes;
-// OpenSSL answers some messages, such as key updates, while it reads. The answers are sent with the next Write, and
-// no output limit counts them. So the session fails once about this many bytes of answers are unsent.
+// OpenSSL answers some messages, such as key updates, while it reads. The answers are sent with the
+// next Write, and no output limit counts them. So the session fails once about this many bytes of
+// answers are unsent.
 constexpr size_t kAnswerBytesMax = 4096;
 
-// A per-thread buffer that sessions borrow as unsent_ while they write, so that idle sessions need none.
+// A per-thread buffer that sessions borrow as unsent_ while they write, so that idle sessions need
+// none.
 thread_local std::string spare_buffer;
 
 ssize_t FailWith(int error) {
@@ -38,8 +41,8 @@ int VerifyMode(ClientAuth auth) {
   return SSL_VERIFY_PEER | (auth == ClientAuth::kRequired ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0);
 }
 
-// Info callback that treats the first renegotiation request as the end of the input. OpenSSL would refuse each
-// request and go on, and one record can hold thousands of them.
+// Info callback that treats the first renegotiation request as the end of the input. OpenSSL would
+// refuse each request and go on, and one record can hold thousands of them.
 void EndAtRenegotiation(const SSL* ssl, int event, int alert) {
   if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
   SSL_set_shutdown(const_cast<SSL*>(ssl), SSL_get_shutdown(ssl) | SSL_RECEIVED_SHUTDOWN);
@@ -129,7 +132,8 @@ Result<Progress> Session::Handshake() {
 
 int Session::OnRead(BIO* bio, char* out, int size) {
   const int n = static_cast<Session*>(BIO_get_data(bio))->Receive(out, static_cast<size_t>(size));
-  // Report the end of the input as "retry", because OpenSSL would refuse to write after it has seen the end.
+  // Report the end of the input as "retry", because OpenSSL would refuse to write after it has seen
+  // the end.
   BIO_clear_retry_flags(bio);
   if (n < 0) BIO_set_retry_read(bio);
   return n;
@@ -137,10 +141,11 @@ int Session::OnRead(BIO* bio, char* out, int size) {
 
 int Session::Receive(char* out, size_t size) {
   if (receive_budget_ == 0) return -1;
-  // During a handshake, send our pending messages first, because the peer waits for them before it sends more.
+  // During a handshake, send our pending messages first, because the peer waits for them before it
+  // sends more.
   if (!established_ && !SendUnsent(0)) return -1;
-  // Fail if OpenSSL's answers to control messages pile up in unsent_ (see kAnswerBytesMax). Records of a blocked
-  // Write do not count: they take less than 2 * unreported_ bytes.
+  // Fail if OpenSSL's answers to control messages pile up in unsent_ (see kAnswerBytesMax). Records
+  // of a blocked Write do not count: they take less than 2 * unreported_ bytes.
   if (unsent_.size() > 2 * unreported_ + kAnswerBytesMax) {
     error_ = "the peer sends too many control messages";
     return -1;
@@ -175,7 +180,8 @@ void Session::NoteFailure() {
   } else if (error_.empty()) {
     error_ = TakeError();
   }
-  // Shutting down the read side keeps the socket readable, so a polling caller reads again and sees the error.
+  // Shutting down the read side keeps the socket readable, so a polling caller reads again and sees
+  // the error.
   ::shutdown(fd_, SHUT_RD);
 }
 
@@ -279,8 +285,8 @@ bool Session::EncryptBatch(std::span<const iovec> pieces, size_t offset) {
   return Encrypt({record, gathered});
 }
 
-// Reports bytes as written only once the socket has accepted their TLS records. So the caller's output queue is
-// empty exactly when the session has nothing left to send.
+// Reports bytes as written only once the socket has accepted their TLS records. So the caller's
+// output queue is empty exactly when the session has nothing left to send.
 ssize_t Session::Write(std::span<const iovec> pieces, int flags) {
   if (!error_.empty()) return FailWith(EPROTO);
   receive_budget_ = 0;

@@ -1,8 +1,8 @@
 // Runs TLS on one socket, which may be blocking or not.
 //
-// A blocking client calls Connect, then Handshake once, and then Read and Write in place of recv and
-// send. The socket's timeouts apply: after one, Handshake returns kWantRead or kWantWrite, and Read
-// and Write fail with EAGAIN.
+// A blocking client calls Connect, then Handshake once, and then Read and Write in place of recv
+// and send. The socket's timeouts apply: after one, Handshake returns kWantRead or kWantWrite, and
+// Read and Write fail with EAGAIN.
 #pragma once
 
 #include <sys/types.h>
@@ -53,13 +53,15 @@ class Session {
   // certificate. The methods below need a finished handshake.
   Result<Progress> Handshake();
 
-  // Works like recv; `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which Write still works.
-  // If errno is EPROTO, error() has the reason. May fail with EAGAIN even if the socket was readable. If the call
-  // fills `out`, the session may hold further bytes, which poll does not report.
+  // Works like recv; `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which
+  // Write still works. If errno is EPROTO, error() has the reason. May fail with EAGAIN even if the
+  // socket was readable. If the call fills `out`, the session may hold further bytes, which poll
+  // does not report.
   ssize_t Read(char* out, size_t size, int flags = 0);
   // Reads buffered bytes without touching the socket.
   size_t ReadBuffered(char* out, size_t size);
-  // Returns true if Read would return bytes without touching the socket. Check this before polling the socket.
+  // Returns true if Read would return bytes without touching the socket. Check this before polling
+  // the socket.
   bool HasBuffered();
 
   // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces share a record. After a short
@@ -69,10 +71,11 @@ class Session {
   // Tells the peer that the output is complete, if the socket has room. It never blocks.
   void Shutdown();
 
-  // Returns true if the peer has shown a certificate for `host`, a name or an address. A name with a
-  // leading dot stands for all names below it.
+  // Returns true if the peer has shown a certificate for `host`, a name or an address. A name with
+  // a leading dot stands for all names below it.
   bool PeerIs(const std::string& host) const;
-  // Returns names from the certificate that the peer has shown, in their order. They may hold any byte.
+  // Returns names from the certificate that the peer has shown, in their order. They may hold any
+  // byte.
   std::vector<std::string> PeerNames(NameField field) const;
   const std::string& error() const { return error_; }
 
@@ -85,11 +88,12 @@ class Session {
   static int OnRead(bio_st* bio, char* out, int size);
   static int OnWrite(bio_st* bio, const char* bytes, int size);
 
-  // Reads from the socket unless receive_budget_ is used up. Returns the number of bytes, or -1 if there are none.
+  // Reads from the socket unless receive_budget_ is used up. Returns the number of bytes, or -1 if
+  // there are none.
   int Receive(char* out, size_t size);
   size_t Decrypt(char* out, size_t size);
-  // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless it only needs more
-  // input.
+  // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless it
+  // only needs more input.
   void NoteFailure();
   // Appends records to `unsent_`. Returns false after an error.
   bool Encrypt(std::string_view bytes);

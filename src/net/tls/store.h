@@ -23,7 +23,8 @@ struct Policy {
   bool migrate = false;           // MIGRATE connects with TLS.
   bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
-  // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone identifies nodes.
+  // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone
+  // identifies nodes.
   std::vector<std::string> node_names = {};
   int64_t handshake_timeout_ms = 10'000;
 };

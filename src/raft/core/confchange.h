@@ -17,8 +17,8 @@ namespace kiwi::raft {
 // allow. The result keeps the `index` and `voters_term` of `current`; the caller updates them.
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change);
 
-// Returns kInvalidArgument, with advice for the operator, if the cluster's feature level (`needed`) is above the
-// highest level that a node supports (`supported`).
+// Returns kInvalidArgument, with advice for the operator, if the cluster's feature level (`needed`)
+// is above the highest level that a node supports (`supported`).
 Status CheckFeatureLevel(uint64_t needed, uint64_t supported);
 
 // Checks that the lists are sorted, that roles do not overlap, and that a non-empty configuration

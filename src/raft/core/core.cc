@@ -53,7 +53,8 @@ Core::Core(const CoreOptions& options, const LogReader* log)
 
 Status Core::Load(const LogReader& log) {
   KIWI_ASSIGN_OR_RETURN(const InitialState state, log.GetInitialState());
-  // Fail if the last entry's term is unreadable: the log would seem older, so this node would grant any vote.
+  // Fail if the last entry's term is unreadable: the log would seem older, so this node would grant
+  // any vote.
   KIWI_RETURN_IF_ERROR(log.TermAt(log.LastIndex()).status());
   const LogIndex first = log.FirstIndex();
   const LogIndex last = log.LastIndex();
@@ -79,8 +80,8 @@ Status Core::Load(const LogReader& log) {
   conf_ = std::move(conf);
   KIWI_RETURN_IF_ERROR(ReplayConfChanges(std::max(std::min(conf_.index, applied_), first - 1) + 1));
 
-  // A truncated log needs no recovery on a sole voter, which has no peer to recover from, or on a node without a term,
-  // which has acknowledged nothing.
+  // A truncated log needs no recovery on a sole voter, which has no peer to recover from, or on a
+  // node without a term, which has acknowledged nothing.
   const bool alone = votes_alone() && conf_entries_.empty();
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
@@ -91,8 +92,9 @@ Status Core::Load(const LogReader& log) {
   return Status::Ok();
 }
 
-// Loads the term and vote. After damage, the hard state may be older or newer than the log. If the options admit such
-// damage, the next Ready stores a corrected hard state; otherwise this returns kCorruption.
+// Loads the term and vote. After damage, the hard state may be older or newer than the log. If the
+// options admit such damage, the next Ready stores a corrected hard state; otherwise this returns
+// kCorruption.
 Status Core::LoadHardState(HardState stored) {
   term_ = durable_term_ = stored.term;
   vote_ = durable_vote_ = stored.vote;
@@ -110,15 +112,16 @@ Status Core::LoadHardState(HardState stored) {
   return Status::Ok();
 }
 
-// Returns true if this node is the only voter, and has voted for itself in a later term than that of the last change of
-// voters. No other node can lead then: a node that missed the change would need this node's vote. The term must be
-// later because the leader that made the change may still hold a lease in its own term.
+// Returns true if this node is the only voter, and has voted for itself in a later term than that
+// of the last change of voters. No other node can lead then: a node that missed the change would
+// need this node's vote. The term must be later because the leader that made the change may still
+// hold a lease in its own term.
 bool Core::LedAloneBefore() const {
   return votes_alone() && vote_ == id() && conf_.voters_term < term_;
 }
 
-// Applies to conf_ the membership changes up to the applied index, which the stored membership may lack. Later changes
-// are only noted in conf_entries_; the host will apply them.
+// Applies to conf_ the membership changes up to the applied index, which the stored membership may
+// lack. Later changes are only noted in conf_entries_; the host will apply them.
 Status Core::ReplayConfChanges(LogIndex from) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<Entry> entries, log_.ConfChanges(from));
   for (const Entry& e : entries) {
@@ -189,8 +192,8 @@ void Core::DrawElectionTimeout() {
   election_timeout_ = timeout_base_ + static_cast<int>(random_.Below(range));
 }
 
-// Restarts the election timer, and ends the short timeouts of HurryElection. Call after hearing from a leader, granting
-// a vote or winning an election.
+// Restarts the election timer, and ends the short timeouts of HurryElection. Call after hearing
+// from a leader, granting a vote or winning an election.
 void Core::RestartElectionTimer() {
   election_elapsed_ = 0;
   if (timeout_base_ == options_.election_ticks) return;
@@ -210,7 +213,8 @@ void Core::Tick(uint64_t count) {
     TickLeader();
     return;
   }
-  // The only voter skips the election timeout: it campaigns as soon as a previous leader's lease must have ended.
+  // The only voter skips the election timeout: it campaigns as soon as a previous leader's lease
+  // must have ended.
   if (votes_alone() && role_ == Role::kFollower && !LeaderMayHoldLease()) {
     return Hup(ElectionKind::kVote);
   }
@@ -248,8 +252,8 @@ void Core::TickLeader() {
   }
 }
 
-// Returns the ticks between heartbeats. Their cost grows with the cluster, so the leader of a large one sends them less
-// often. Two intervals always fit in the shortest election timeout.
+// Returns the ticks between heartbeats. Their cost grows with the cluster, so the leader of a large
+// one sends them less often. Two intervals always fit in the shortest election timeout.
 int Core::HeartbeatInterval() const {
   // The max() avoids an underflow on a follower, whose progress_ is empty.
   const size_t times = 1 + (std::max<size_t>(progress_.size(), 1) - 1) / kMembersPerHeartbeat;
@@ -267,7 +271,8 @@ bool Core::QuorumRecentlyActive() {
   return active;
 }
 
-// Queues a message. One that depends on this node's term, vote or log is delayed until that state is durable.
+// Queues a message. One that depends on this node's term, vote or log is delayed until that state
+// is durable.
 void Core::Send(Message message) {
   message.from = id();
   if (message.term == 0) message.term = term_;
@@ -315,7 +320,8 @@ void Core::ReportSnapshot(NodeId id, bool success) {
   if (KIWI_MUTANT(kSnapshotFailureIgnored)) return;
   if (!success) pr->pending_snapshot = 0;
   pr->BecomeProbe();
-  // Wait for the follower to acknowledge the snapshot. If it does not, its next heartbeat response triggers a probe.
+  // Wait for the follower to acknowledge the snapshot. If it does not, its next heartbeat response
+  // triggers a probe.
   pr->probe_sent = true;
 }
 

@@ -42,9 +42,10 @@
 
 namespace kiwi::raft {
 
-// The longest real time for which a follower promises its leader to stay out of elections (read_index.cc). A restarted
-// node waits this long to honour a forgotten promise, so this is not an option, and later builds must not lower it.
-// Equals the default election timeout minus the default drift.
+// The longest real time for which a follower promises its leader to stay out of elections
+// (read_index.cc). A restarted node waits this long to honour a forgotten promise, so this is not
+// an option, and later builds must not lower it. Equals the default election timeout minus the
+// default drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
 
 // Nodes of one cluster may differ in all options except check_quorum.
@@ -67,21 +68,24 @@ struct CoreOptions {
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
   uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
   uint64_t max_committed_bytes = 16ULL << 20;     // committed bytes in one Ready
-  // Limits on the durable entries that are cached in memory for the applier and for slightly lagging followers.
+  // Limits on the durable entries that are cached in memory for the applier and for slightly
+  // lagging followers.
   uint64_t max_tail_bytes = 1 << 20;
   size_t max_tail_entries = 1024;
   LogIndex applied = 0;  // the state machine's applied index at start
-  // True if the log may have lost acknowledged entries at its end, while the term and vote are intact. The node then
-  // neither votes nor campaigns until it has received the entries from a leader. Ignored if the stored membership names
-  // this node as the only voter; if that membership may be outdated, set vote_maybe_lost instead.
+  // True if the log may have lost acknowledged entries at its end, while the term and vote are
+  // intact. The node then neither votes nor campaigns until it has received the entries from a
+  // leader. Ignored if the stored membership names this node as the only voter; if that membership
+  // may be outdated, set vote_maybe_lost instead.
   bool log_maybe_truncated = false;
-  // True if any stored state may be lost or outdated: term, vote, membership, entries and snapshot. The remaining log
-  // must be a prefix, possibly empty, of a log that the node once had. Implies log_maybe_truncated, but applies even to
-  // a sole voter. The node also acknowledges nothing until a leader has proved that no later term has a leader.
+  // True if any stored state may be lost or outdated: term, vote, membership, entries and snapshot.
+  // The remaining log must be a prefix, possibly empty, of a log that the node once had. Implies
+  // log_maybe_truncated, but applies even to a sole voter. The node also acknowledges nothing until
+  // a leader has proved that no later term has a leader.
   bool vote_maybe_lost = false;
   uint64_t random_seed = 1;
-  // Returns the payload of the entry with which this node begins a term as leader, or null. That entry precedes all
-  // proposals and reads of the term. Must not block or call the core.
+  // Returns the payload of the entry with which this node begins a term as leader, or null. That
+  // entry precedes all proposals and reads of the term. Must not block or call the core.
   std::function<Payload()> term_entry = [] { return Payload(); };
 
   int election_ticks_end() const {
@@ -112,25 +116,28 @@ class Core {
   // timeouts count at most one heartbeat interval of it, because messages may still be unread.
   void Tick(uint64_t count = 1);
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
-  // node elects itself as soon as its vote is durable. kFailedPrecondition: not a voter. kBusy: a committed
-  // membership change is not applied yet, or the current leader may hold a lease (never in a
-  // cluster that always had one voter).
+  // node elects itself as soon as its vote is durable. kFailedPrecondition: not a voter. kBusy: a
+  // committed membership change is not applied yet, or the current leader may hold a lease (never
+  // in a cluster that always had one voter).
   Status Campaign();
-  // Appends an entry. Errors: kNotLeader (also during a transfer); kBusy: too many uncommitted bytes, nothing appended.
+  // Appends an entry. Errors: kNotLeader (also during a transfer); kBusy: too many uncommitted
+  // bytes, nothing appended.
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
-  // Appends a membership change. Errors: kNotLeader; kBusy: this term has committed nothing yet, or another change is
-  // pending; kInvalidArgument: the change is invalid, for example because no voter would remain.
+  // Appends a membership change. Errors: kNotLeader; kBusy: this term has committed nothing yet, or
+  // another change is pending; kInvalidArgument: the change is invalid, for example because no
+  // voter would remain.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change);
   // Call for each kConfChange entry of a Ready, in order, before OnApplied of its index. Returns
   // the resulting configuration, which the host persists with the next batch. A change that is
   // already included (replayed after a restart, or covered by a snapshot) has no effect.
   Result<Membership> ApplyConfChange(const ConfChange& change);
-  // Handles a peer's message. Ignores it and returns kInvalidArgument if it is malformed or contradicts known facts.
+  // Handles a peer's message. Ignores it and returns kInvalidArgument if it is malformed or
+  // contradicts known facts.
   Status Step(Message message);
-  // Starts a linearizable read and returns its token. A later Ready lists the token in read_states or
-  // read_tokens_dropped. Returns kNotLeader if no leader is known.
+  // Starts a linearizable read and returns its token. A later Ready lists the token in read_states
+  // or read_tokens_dropped. Returns kNotLeader if no leader is known.
   Result<uint64_t> ReadIndex();
   // True if a linearizable read may be served at committed() without asking other nodes: this node
   // leads, has committed an entry of its term, and holds a lease (which is always true with one
@@ -141,32 +148,33 @@ class Core {
   // Returns the tick (counted from Create) until which LeaseReadAllowed stays true without further
   // messages: 0 if it is false now, kNoLimit while this node is the only voter.
   uint64_t LeaseEndTick() const;
-  // Lets the only voter serve reads although it cannot store a vote or an entry: commits its durable
-  // entries up to the next membership change, and grants it a lease. Call it again after that change
-  // is applied. It does nothing while another node may lead.
+  // Lets the only voter serve reads although it cannot store a vote or an entry: commits its
+  // durable entries up to the next membership change, and grants it a lease. Call it again after
+  // that change is applied. It does nothing while another node may lead.
   void CommitAlone();
   Status TransferLeadership(NodeId target);
   // The connection to `id` broke, or a message to it was dropped. The leader returns to probing. A
-  // follower of `id` campaigns as soon as the leader's lease must have ended and a short random time
-  // has passed, unless it hears from a leader before.
+  // follower of `id` campaigns as soon as the leader's lease must have ended and a short random
+  // time has passed, unless it hears from a leader before.
   void ReportUnreachable(NodeId id);
   // Reports the result of a kSnapshot message: true once `id` has the state, false if the transfer
   // was given up. Report every snapshot; until then the leader sends only heartbeats to `id`.
   void ReportSnapshot(NodeId id, bool success);
-  // Sets whether the state machine is trusted. A distrusted leader keeps leading until the host transfers leadership.
+  // Sets whether the state machine is trusted. A distrusted leader keeps leading until the host
+  // transfers leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
   // Permanently makes this node a follower without a leader. It ignores all messages and commits
   // nothing more, but still hands out committed entries.
   void Retire();
-  // Commits the whole durable log after Retire. Safe only once a forced recovery has ended this node's
-  // Membership::generation, so that no leader can replace those entries.
+  // Commits the whole durable log after Retire. Safe only once a forced recovery has ended this
+  // node's Membership::generation, so that no leader can replace those entries.
   void CommitRetired();
 
   bool HasReady() const;
   Ready TakeReady();
   void Advance(uint64_t ready_number);
-  // Reports that all Readys up to this one are durable. Late and repeated calls are harmless: entries that have been
-  // replaced since that Ready are not acknowledged.
+  // Reports that all Readys up to this one are durable. Late and repeated calls are harmless:
+  // entries that have been replaced since that Ready are not acknowledged.
   void OnPersisted(uint64_t ready_number);
   // Reports that the state machine has applied everything up to `index`.
   void OnApplied(LogIndex index);
@@ -184,8 +192,9 @@ class Core {
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
   // True while this node is recovering lost entries (recovery.cc). A recovery begins at start
-  // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a heartbeat shows that acknowledged entries are
-  // missing. It ends once they are durable again. Until then the host must remember this flag across restarts.
+  // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a heartbeat shows that
+  // acknowledged entries are missing. It ends once they are durable again. Until then the host must
+  // remember this flag across restarts.
   bool log_maybe_truncated() const { return recovery_.has_value(); }
   // True while this node is recovering, and may have lost its term and vote as well as entries.
   bool vote_maybe_lost() const { return recovery_ && recovery_->vote_lost; }
@@ -296,7 +305,8 @@ class Core {
 
   // step.cc
   Status Check(const Message& m) const;
-  // Compares the message's term with this node's, and adopts a later one. Returns false if the message must be dropped.
+  // Compares the message's term with this node's, and adopts a later one. Returns false if the
+  // message must be dropped.
   bool StepTerm(const Message& m);
   void HandleStaleTerm(const Message& m);
   void StepLeader(Message& m);
@@ -307,8 +317,8 @@ class Core {
   void AppendForeign(Entry entry);
   void TruncateFrom(LogIndex index);
   void FlushAppends();
-  // Returns true if an append was sent. With `force`, sends one even if there are no new entries. If `entries` is
-  // false, the append is an empty probe.
+  // Returns true if an append was sent. With `force`, sends one even if there are no new entries.
+  // If `entries` is false, the append is an empty probe.
   bool SendAppend(Progress& pr, bool force, bool entries = true);
   void SendSnapshot(Progress& pr);
   bool MaySend(const SnapshotMeta& snapshot) const;
@@ -345,7 +355,8 @@ class Core {
   void SetConf(Membership conf);
   void RebuildProgress();
   void AfterConfChange();
-  // Appends the empty change that leaves an auto_leave joint configuration, as soon as the leader may append one.
+  // Appends the empty change that leaves an auto_leave joint configuration, as soon as the leader
+  // may append one.
   void MaybeAppendOwnChange();
   void MaybeConfirmVoters();
   bool MayAppendChange() const;

@@ -37,7 +37,8 @@ void Core::AttachCommitted(Message* m) const {
   m->log_term = log_.TermAt(commit_).value_or(0);
 }
 
-// Acknowledges this node's committed entries. The leader ignores the response if it lacks the last of them.
+// Acknowledges this node's committed entries. The leader ignores the response if it lacks the last
+// of them.
 void Core::AckCommitted(NodeId leader) {
   Message response;
   response.type = MessageType::kAppendResponse;
@@ -53,8 +54,8 @@ void Core::HandleDiverged(const Message& m) {
 
 // --- Leader ---
 
-// Returns true if this log is known to lack (index, term), a follower's committed entry. Returns false for term 0,
-// which means that the follower does not know the entry's term.
+// Returns true if this log is known to lack (index, term), a follower's committed entry. Returns
+// false for term 0, which means that the follower does not know the entry's term.
 bool Core::LacksEntry(LogIndex index, Term term) const {
   if (term == 0) return false;
   if (index > log_.LastIndex()) return true;
@@ -62,7 +63,8 @@ bool Core::LacksEntry(LogIndex index, Term term) const {
   return (index >= own_from_ ? term_ : log_.TermAt(index).value_or(term)) != term;
 }
 
-// Stops the replication to a follower whose last committed entry is (index, term), and tells it why.
+// Stops the replication to a follower whose last committed entry is (index, term), and tells it
+// why.
 void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   pr.snapshot_from = 0;
   pr.diverged = true;
@@ -76,8 +78,8 @@ void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   Send(std::move(m));
 }
 
-// Recomputes pr.diverged from a heartbeat response, so that a wrong value caused by a delayed message does not last.
-// Also notes whether the follower needs a snapshot.
+// Recomputes pr.diverged from a heartbeat response, so that a wrong value caused by a delayed
+// message does not last. Also notes whether the follower needs a snapshot.
 void Core::CheckDivergence(Progress& pr, const Message& response) {
   pr.diverged = false;
   const bool reported = response.reject && !log_.Matches(response.index, response.log_term);

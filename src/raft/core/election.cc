@@ -7,7 +7,8 @@
 namespace kiwi::raft {
 namespace {
 
-// After the connection to the leader has broken, the first election timeouts are shorter by this factor.
+// After the connection to the leader has broken, the first election timeouts are shorter by this
+// factor.
 constexpr int kHurriedShare = 8;
 
 }  // namespace
@@ -39,9 +40,9 @@ bool Core::LeaderMayHoldLease() const {
   return role_ == Role::kLeader || now_ < promise_end_;
 }
 
-// Shortens the election timeout after the connection to the leader has broken. If the leader is dead, this node need
-// only wait for its lease to end. If it is alive, its next message restores the normal timeout. Each failed election
-// doubles the timeout until it is back to normal.
+// Shortens the election timeout after the connection to the leader has broken. If the leader is
+// dead, this node need only wait for its lease to end. If it is alive, its next message restores
+// the normal timeout. Each failed election doubles the timeout until it is back to normal.
 void Core::HurryElection() {
   const bool hurried = timeout_base_ < options_.election_ticks;
   // Without pre-vote and check-quorum, a node that lost only its own link would disrupt the others.
@@ -49,7 +50,8 @@ void Core::HurryElection() {
   if (KIWI_MUTANT(kLostLinkEndsPromise)) promise_end_ = now_;
   timeout_base_ = std::max(1, options_.election_ticks / kHurriedShare);
   const auto promised = static_cast<int>(std::max(promise_end_, now_) - now_);
-  // Wait at least one heartbeat interval: if this process was paused, the leader's next heartbeat may be on its way.
+  // Wait at least one heartbeat interval: if this process was paused, the leader's next heartbeat
+  // may be on its way.
   const int wait = std::max(promised, HeartbeatInterval());
   const auto delay = static_cast<int>(random_.Below(2 * static_cast<uint64_t>(timeout_base_)));
   election_timeout_ = std::min(election_timeout_, election_elapsed_ + wait + delay);
@@ -57,8 +59,8 @@ void Core::HurryElection() {
 
 void Core::Hup(ElectionKind kind) {
   if (role_ == Role::kLeader || !Promotable()) return;
-  // Campaigning would break this node's lease promise to the leader. After a restart, that promise can outlast the
-  // election timeout.
+  // Campaigning would break this node's lease promise to the leader. After a restart, that promise
+  // can outlast the election timeout.
   if (kind != ElectionKind::kTransfer && LeaderMayHoldLease()) return;
   // With an unapplied committed change, this node would count votes by an outdated configuration.
   if (HasUnappliedCommittedChange() && !KIWI_MUTANT(kCampaignUnappliedChange)) return;
@@ -134,8 +136,8 @@ void Core::HandleVote(const Message& m) {
   bool may = free || (!pre && vote_ == m.from) || (pre && m.term > term_) ||
              (pre && vote_ == m.from && leader_ == kNoNode);
   if (KIWI_MUTANT(kVoteTwice) && role_ != Role::kLeader) may = true;
-  // A recovering node may have lost entries, so comparing logs proves nothing. It votes only for a candidate that is in
-  // every quorum, and so has all committed entries.
+  // A recovering node may have lost entries, so comparing logs proves nothing. It votes only for a
+  // candidate that is in every quorum, and so has all committed entries.
   const bool grant = may && (recovery_ ? m.in_every_quorum : log_.IsUpToDate(m.index, m.log_term));
   if (!grant && term_ == 0) return;  // A response needs a term, and this node has lost its own.
   Message response;
@@ -145,7 +147,8 @@ void Core::HandleVote(const Message& m) {
   response.term = grant ? m.term : term_;
   if (!grant) AttachCommitIndex(&response);
   Send(std::move(response));
-  // If two nodes request pre-votes at once, the one with the lower id gives up. Otherwise they would split the vote.
+  // If two nodes request pre-votes at once, the one with the lower id gives up. Otherwise they
+  // would split the vote.
   if (grant && pre && role_ == Role::kPreCandidate && m.from > id()) role_ = Role::kFollower;
   if (grant && !pre) {
     RestartElectionTimer();
@@ -153,9 +156,10 @@ void Core::HandleVote(const Message& m) {
   }
 }
 
-// Adds the commit index and its term to a vote request or rejection, so that members learn of a committed removal even
-// without a leader. Otherwise elections could deadlock: the members still need the removed node's vote, but that node
-// refuses it if its log is longer, and never campaigns itself.
+// Adds the commit index and its term to a vote request or rejection, so that members learn of a
+// committed removal even without a leader. Otherwise elections could deadlock: the members still
+// need the removed node's vote, but that node refuses it if its log is longer, and never campaigns
+// itself.
 void Core::AttachCommitIndex(Message* m) const {
   m->commit = commit_;
   m->context = log_.TermAt(commit_).value_or(0);

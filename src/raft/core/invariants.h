@@ -1,5 +1,5 @@
-// The invariants of a single node. Debug builds check them whenever the host asks for a Ready, and the
-// simulator checks them after each step.
+// The invariants of a single node. Debug builds check them whenever the host asks for a Ready, and
+// the simulator checks them after each step.
 #pragma once
 
 #include "raft/core/core.h"
@@ -10,7 +10,8 @@ class NodeInvariants {
  public:
   // Aborts with the invariant's name. If a handler is set, calls it instead (it may throw).
   static void Check(const Core& core);
-  // Returns true while the node neither votes nor campaigns, because a leader's lease may rely on that.
+  // Returns true while the node neither votes nor campaigns, because a leader's lease may rely on
+  // that.
   static bool KeepsPromise(const Core& node);
   using Handler = void (*)(const char* violated);
   static void SetHandler(Handler handler);

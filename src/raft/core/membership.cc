@@ -36,7 +36,8 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
 }
 
 Result<Membership> Core::ApplyConfChange(const ConfChange& change) {
-  // No change is pending if a snapshot that includes it was installed while the host was applying it.
+  // No change is pending if a snapshot that includes it was installed while the host was applying
+  // it.
   if (conf_entries_.empty() || conf_entries_.front() > handed_out_) return conf_;
   const LogIndex index = conf_entries_.front();
   conf_entries_.pop_front();
@@ -129,9 +130,9 @@ void Core::MaybeAppendOwnChange() {
     AppendOwn(EntryType::kConfChange, Encoded({}));
 }
 
-// In a cluster of two voters, appends a no-op membership change after the voters have changed. A node's membership is
-// at most one change out of date, so once the no-op is applied, no node still uses the previous voters. InEveryQuorum
-// needs this guarantee.
+// In a cluster of two voters, appends a no-op membership change after the voters have changed. A
+// node's membership is at most one change out of date, so once the no-op is applied, no node still
+// uses the previous voters. InEveryQuorum needs this guarantee.
 void Core::MaybeConfirmVoters() {
   if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));

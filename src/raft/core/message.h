@@ -87,8 +87,9 @@ enum class ConfChangeTransition : uint8_t {
 struct ConfChange {
   ConfChangeTransition transition = ConfChangeTransition::kAuto;
   std::vector<ConfChangeStep> steps;  // empty: leave the joint configuration
-  // New records of the nodes named by the steps. A new disk id in a record means that the member has a new log. Its
-  // step must then be kAddLearner, even for a voter, and the leader replicates to it from scratch.
+  // New records of the nodes named by the steps. A new disk id in a record means that the member
+  // has a new log. Its step must then be kAddLearner, even for a voter, and the leader replicates
+  // to it from scratch.
   std::vector<Member> members;
 
   bool Valid() const;
@@ -96,7 +97,8 @@ struct ConfChange {
   bool operator==(const ConfChange&) const = default;
 };
 
-// Encode and decode the payload of a kConfChange entry (docs/formats.md). Decoding has the errors of DecodeMessage.
+// Encode and decode the payload of a kConfChange entry (docs/formats.md). Decoding has the errors
+// of DecodeMessage.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
 

@@ -19,8 +19,8 @@ class Inflights {
   Inflights(size_t max_messages, uint64_t max_bytes)
       : max_messages_(max_messages), max_bytes_(max_bytes) {}
 
-  // Returns true if no further append may be sent. A single append may exceed the byte limit, so that an entry of any
-  // size can be sent.
+  // Returns true if no further append may be sent. A single append may exceed the byte limit, so
+  // that an entry of any size can be sent.
   bool Full() const {
     return appends_.size() >= max_messages_ || (bytes_ >= max_bytes_ && !appends_.empty());
   }
@@ -58,10 +58,12 @@ struct Progress {
 
   // Records that the follower has the log up to `index`. Returns true if `match` grew.
   bool OnAck(LogIndex index);
-  // Forgets the acknowledgements of a follower that may have lost entries, and probes from `end`, its new last index.
+  // Forgets the acknowledgements of a follower that may have lost entries, and probes from `end`,
+  // its new last index.
   void OnLost(LogIndex end);
-  // Moves `next` back after the follower has rejected the append that followed index `rejected`. `hint` is the index at
-  // which it suggests probing. Returns false, and does nothing, if the rejection is outdated.
+  // Moves `next` back after the follower has rejected the append that followed index `rejected`.
+  // `hint` is the index at which it suggests probing. Returns false, and does nothing, if the
+  // rejection is outdated.
   bool OnReject(LogIndex rejected, LogIndex hint);
   // Records an append with entries up to `last`. For an empty append, last == next - 1.
   void OnSend(LogIndex last, uint64_t bytes);
@@ -77,8 +79,8 @@ struct Progress {
   // The follower needs a snapshot that covers this index. 0: entries are enough.
   LogIndex snapshot_from = 0;
   bool diverged = false;  // Has committed entries that the leader lacks, so it gets no appends.
-  // The nonce of the follower's latest recovery request, and the index of the empty entry that the leader appended for
-  // it (Core::PassBarrier). 0: none.
+  // The nonce of the follower's latest recovery request, and the index of the empty entry that the
+  // leader appended for it (Core::PassBarrier). 0: none.
   uint64_t recovery_nonce = 0;
   LogIndex barrier = 0;
   bool recently_active = false;  // answered since the last quorum check

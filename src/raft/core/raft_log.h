@@ -9,9 +9,10 @@
 // (commit may also be below persisted. Entries are applied only if they are both committed and
 // persisted.)
 //
-// Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and OnPersisted(number) confirms this
-// batch and all before it. If entries are replaced meanwhile, each outstanding batch is cut back to the entries that
-// remain. So a late confirmation of old entries never acknowledges their replacements (the ABA problem).
+// Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and
+// OnPersisted(number) confirms this batch and all before it. If entries are replaced meanwhile,
+// each outstanding batch is cut back to the entries that remain. So a late confirmation of old
+// entries never acknowledges their replacements (the ABA problem).
 #pragma once
 
 #include <optional>
@@ -26,8 +27,8 @@ namespace kiwi::raft {
 
 class RaftLog {
  public:
-  // `storage` must outlive the log. The in-memory tail begins after the last stored entry. The two limits bound the
-  // durable entries that the tail keeps.
+  // `storage` must outlive the log. The in-memory tail begins after the last stored entry. The two
+  // limits bound the durable entries that the tail keeps.
   RaftLog(const LogReader* storage, uint64_t max_tail_bytes, size_t max_tail_entries);
 
   LogIndex FirstIndex() const;
@@ -62,7 +63,8 @@ class RaftLog {
   // Index up to which everything is durable.
   LogIndex persisted() const { return persisted_; }
   Result<SnapshotMeta> Snapshot() const { return storage_->GetSnapshot(); }
-  // Returns the membership changes from index `from` on. Covers only the entries that were durable at start.
+  // Returns the membership changes from index `from` on. Covers only the entries that were durable
+  // at start.
   Result<std::vector<Entry>> ConfChanges(LogIndex from) const {
     return storage_->ConfChanges(from);
   }

@@ -53,8 +53,8 @@ Result<uint64_t> Core::ReadIndex() {
 }
 
 void Core::AddRead(PendingRead read) {
-  // Defer the read until this term commits an entry. Before that, commit_ may lack entries that earlier leaders
-  // committed.
+  // Defer the read until this term commits an entry. Before that, commit_ may lack entries that
+  // earlier leaders committed.
   if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) {
     early_reads_.push_back(read);
     return;
@@ -116,7 +116,8 @@ void Core::OnRoundAnswered() {
   });
 }
 
-// Keeps this node out of elections for one election timeout. Returns the milliseconds on which the leader may rely.
+// Keeps this node out of elections for one election timeout. Returns the milliseconds on which the
+// leader may rely.
 uint64_t Core::Promise() {
   const auto ticks = static_cast<uint64_t>(options_.election_ticks);
   promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // +1: the next tick may be imminent.
@@ -133,7 +134,8 @@ void Core::KeepForgottenPromise() {
 void Core::NotePromise(Progress& pr, const Message& response) {
   size_t rounds = sent_rounds_.size();
   while (rounds > 0 && sent_rounds_[rounds - 1].round > response.context) --rounds;
-  // Ignore the promise if the round's send time is forgotten: the round is too old, or precedes a membership change.
+  // Ignore the promise if the round's send time is forgotten: the round is too old, or precedes a
+  // membership change.
   if (rounds == 0) return;
   const uint64_t sent = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_[rounds - 1].tick;
   uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
@@ -142,15 +144,16 @@ void Core::NotePromise(Progress& pr, const Message& response) {
   pr.promise_end = std::max(pr.promise_end, sent + ticks);
 }
 
-// Returns a number of ticks that lasts at most `promise_ms` of real time, even if this node's clock is slow.
+// Returns a number of ticks that lasts at most `promise_ms` of real time, even if this node's clock
+// is slow.
 uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
   const int drift = KIWI_MUTANT(kLeaseIgnoresSkew) ? 0 : options_.clock_drift_percent;
   return promise_ms * static_cast<uint64_t>(100 - drift) /
          static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
-// Committing without an election is safe here: this node has voted for itself since it became the only voter, so no
-// other node leads, and this node's next term would commit the same entries.
+// Committing without an election is safe here: this node has voted for itself since it became the
+// only voter, so no other node leads, and this node's next term would commit the same entries.
 void Core::CommitAlone() {
   if (!LedAloneBefore() || recovery_ || retired_) return;
   LogIndex end = log_.persisted();
@@ -213,7 +216,8 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
-  // A diverged node's data differ from the leader's, so its reads must wait until it has committed a further entry.
+  // A diverged node's data differ from the leader's, so its reads must wait until it has committed
+  // a further entry.
   read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
 }
 

@@ -1,21 +1,28 @@
-// Recovery of a node that has lost part of its durable state (docs/decisions/050-protocol-aware-recovery.md).
+// Recovery of a node that has lost part of its durable state
+// (docs/decisions/050-protocol-aware-recovery.md).
 //
-// Lost entries. The node may have acknowledged entries that it no longer has. If it voted, a candidate without them
-// could win. So it asks the leader where the leader's log ends, and takes no part in elections until its own log
-// matches up to there. That covers everything that was committed with its help:
+// Lost entries. The node may have acknowledged entries that it no longer has. If it voted, a
+// candidate without them could win. So it asks the leader where the leader's log ends, and takes no
+// part in elections until its own log matches up to there. That covers everything that was
+// committed with its help:
 //   - A leader has all entries that were committed in earlier terms.
-//   - Entries that the node acknowledged to this leader lie before the end of the leader's log. The target is that end
-//     and not the commit index, because an old acknowledgement may still arrive and commit an entry.
-// The request also makes the leader forget the node's acknowledgements, so that it sends the entries again.
+//   - Entries that the node acknowledged to this leader lie before the end of the leader's log. The
+//   target is that end
+//     and not the commit index, because an old acknowledgement may still arrive and commit an
+//     entry.
+// The request also makes the leader forget the node's acknowledgements, so that it sends the
+// entries again.
 //
-// Lost term and vote. The node may have voted in a term that it has forgotten. If it followed a leader of an earlier
-// term, it could help a deposed leader to commit entries or confirm reads. So it acknowledges nothing until the leader
-// answers, and the leader first commits a new entry, the barrier, without it. That proves that no later term has a
-// leader. It also defeats each candidate that holds a forgotten vote: such a candidate lacks the barrier, so the
-// majority that has the barrier refuses it. The node then records its vote for the leader, which closes that term.
+// Lost term and vote. The node may have voted in a term that it has forgotten. If it followed a
+// leader of an earlier term, it could help a deposed leader to commit entries or confirm reads. So
+// it acknowledges nothing until the leader answers, and the leader first commits a new entry, the
+// barrier, without it. That proves that no later term has a leader. It also defeats each candidate
+// that holds a forgotten vote: such a candidate lacks the barrier, so the majority that has the
+// barrier refuses it. The node then records its vote for the leader, which closes that term.
 //
-// Two voters. Each of two voters is in every quorum, so the intact one has all committed entries and knows all terms
-// that had a leader. The recovering node may therefore vote for the intact one, and need not wait for a barrier.
+// Two voters. Each of two voters is in every quorum, so the intact one has all committed entries
+// and knows all terms that had a leader. The recovering node may therefore vote for the intact one,
+// and need not wait for a barrier.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -29,8 +36,8 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
-// Starts a recovery if this node lacks the last entry that it has acknowledged, which each heartbeat names. The disk
-// was then silently rolled back, and may have lost a vote as well.
+// Starts a recovery if this node lacks the last entry that it has acknowledged, which each
+// heartbeat names. The disk was then silently rolled back, and may have lost a vote as well.
 void Core::DetectLostEntries(const Message& heartbeat) {
   if (recovery_ || diverged() || heartbeat.index <= commit_ || KIWI_MUTANT(kLostLogUnnoticed))
     return;
@@ -39,9 +46,9 @@ void Core::DetectLostEntries(const Message& heartbeat) {
   if (!present) StartRecovery(/*vote_lost=*/true);
 }
 
-// Sends kRecovery on each heartbeat until the leader responds. A delayed acknowledgement from before the loss can make
-// the leader skip the missing entries again, so the request is then repeated with exponential backoff while no entries
-// arrive.
+// Sends kRecovery on each heartbeat until the leader responds. A delayed acknowledgement from
+// before the loss can make the leader skip the missing entries again, so the request is then
+// repeated with exponential backoff while no entries arrive.
 void Core::RequestRecovery() {
   if (!recovery_) return;
   Recovery& r = CurrentRecovery();
@@ -71,9 +78,10 @@ void Core::HandleRecovery(const Message& m) {
   Send(std::move(response));
 }
 
-// Appends one empty entry, the barrier, per recovery, and returns true once the request may be answered. A follower
-// that has lost its vote must wait until the barrier commits. Other followers need the entry too: they store the commit
-// index along with it, so a restart cannot take them back to an older membership.
+// Appends one empty entry, the barrier, per recovery, and returns true once the request may be
+// answered. A follower that has lost its vote must wait until the barrier commits. Other followers
+// need the entry too: they store the commit index along with it, so a restart cannot take them back
+// to an older membership.
 bool Core::PassBarrier(Progress& pr, const Message& request) {
   if (pr.barrier == 0 || pr.recovery_nonce != request.context) {
     if (transferee_ != kNoNode) return false;
@@ -115,9 +123,9 @@ void Core::MaybeFinishRecovery() {
   if (durable && r.target && std::min(r.matched, log_.persisted()) >= *r.target) recovery_.reset();
 }
 
-// Returns true if no entry can be committed and no leader elected without this node. This holds for each of two voters,
-// unless another node may be using a different set of voters: the previous one (voters_term != 0), or that of a pending
-// change.
+// Returns true if no entry can be committed and no leader elected without this node. This holds for
+// each of two voters, unless another node may be using a different set of voters: the previous one
+// (voters_term != 0), or that of a pending change.
 bool Core::InEveryQuorum() const {
   if (KIWI_MUTANT(kAnyNodeInEveryQuorum)) return true;
   const bool change_pending = !conf_entries_.empty() && conf_entries_.back() > conf_.index;

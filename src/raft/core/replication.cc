@@ -12,7 +12,8 @@ Status Core::CanPropose(uint64_t bytes) const {
   if (transferee_ != kNoNode && !KIWI_MUTANT(kProposeDuringTransfer)) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
-  // With nothing uncommitted, accept a proposal of any size. Otherwise one above the limit could never be accepted.
+  // With nothing uncommitted, accept a proposal of any size. Otherwise one above the limit could
+  // never be accepted.
   if (uncommitted_bytes_ > 0 && uncommitted_bytes_ + bytes > options_.max_uncommitted_bytes) {
     return Status(StatusCode::kBusy, "too many uncommitted bytes");
   }
@@ -77,7 +78,8 @@ void Core::CommitTo(LogIndex index) {
   }
 }
 
-// Sends pending entries and the commit index to the followers. Runs once per Ready, so that new entries are batched.
+// Sends pending entries and the commit index to the followers. Runs once per Ready, so that new
+// entries are batched.
 void Core::FlushAppends() {
   if (!appends_wanted_) return;
   appends_wanted_ = false;
@@ -146,10 +148,10 @@ void Core::SendSnapshot(Progress& pr) {
   Send(std::move(m));
 }
 
-// Returns true if the snapshot has the current Membership::generation, and reaches the index of its own membership. No
-// log entry holds a generation's first membership, and only the node whose data seeded the generation has the entries
-// before it. With an older snapshot, a follower would keep an outdated membership, or could be elected without those
-// entries.
+// Returns true if the snapshot has the current Membership::generation, and reaches the index of its
+// own membership. No log entry holds a generation's first membership, and only the node whose data
+// seeded the generation has the entries before it. With an older snapshot, a follower would keep an
+// outdated membership, or could be elected without those entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {
   const Membership& m = snapshot.membership;
   return m.cluster_id == conf_.cluster_id && m.generation == conf_.generation &&
@@ -192,8 +194,9 @@ void Core::SendHeartbeats() {
 }
 
 void Core::AppendEntries(Message& m) {
-  // Ignore appends while this node's term may be outdated (recovery.cc). A node without a membership also ignores
-  // appends from the start of the log: no entry holds the first membership, so it needs a snapshot.
+  // Ignore appends while this node's term may be outdated (recovery.cc). A node without a
+  // membership also ignores appends from the start of the log: no entry holds the first membership,
+  // so it needs a snapshot.
   if (!TermKnown() || (m.index == 0 && conf_.voters.empty())) return;
   if (ConflictsWithCommitted(m)) {
     diverged_ = true;
@@ -227,8 +230,8 @@ void Core::AppendEntries(Message& m) {
   NoteMatch(last_new);
 }
 
-// Appends the message's new entries, and truncates the log only at a conflict. Entries beyond a fully matching message
-// stay, because the message may be a delayed one.
+// Appends the message's new entries, and truncates the log only at a conflict. Entries beyond a
+// fully matching message stay, because the message may be a delayed one.
 void Core::MergeEntries(Message& m) {
   size_t known = 0;
   while (known < m.entries.size() && log_.Matches(m.entries[known].index, m.entries[known].term)) {
@@ -264,8 +267,9 @@ void Core::TruncateFrom(LogIndex index) {
 
 void Core::HandleHeartbeat(const Message& m) {
   DetectLostEntries(m);
-  // The leader derives m.commit from this node's acknowledgements, but this node may have lost those entries. So trust
-  // m.commit only if DetectLostEntries could compare terms or, during a recovery, as far as the log has been matched.
+  // The leader derives m.commit from this node's acknowledgements, but this node may have lost
+  // those entries. So trust m.commit only if DetectLostEntries could compare terms or, during a
+  // recovery, as far as the log has been matched.
   if (recovery_) {
     CommitTo(std::min(m.commit, CurrentRecovery().matched));
   } else if (!diverged() && (m.log_term != 0 || m.index == 0)) {
@@ -334,8 +338,8 @@ void Core::HandleAppendResponse(const Message& m) {
   if (m.index < pr->snapshot_from) return;  // The follower still needs its snapshot.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
-    // The follower's entry at the hint has m.log_term, so no entry of a later term can match. Skipping those needs at
-    // most one probe per term.
+    // The follower's entry at the hint has m.log_term, so no entry of a later term can match.
+    // Skipping those needs at most one probe per term.
     if (m.log_term > 0) hint = log_.FindConflict(hint, m.log_term);
     if (pr->OnReject(m.index, hint)) appends_wanted_ = true;
     return;
@@ -366,7 +370,8 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   pr->acked_round = std::max(pr->acked_round, m.context);
   NotePromise(*pr, m);
   CheckDivergence(*pr, m);
-  // A repeated probe carries no entries, because those of the first probe may be large and still in transit.
+  // A repeated probe carries no entries, because those of the first probe may be large and still in
+  // transit.
   const bool repeated = pr->probe_sent;
   if (!KIWI_MUTANT(kProbeStuck)) pr->probe_sent = false;
   // Free one slot of a full window, or lost appends would block it forever.

@@ -87,7 +87,8 @@ bool Core::StepTerm(const Message& m) {
   const bool forced = m.force && m.type == MessageType::kVote;
   if (IsVoteRequest(m.type) && !forced && LeaderMayHoldLease()) return false;
   if (m.term == term_) return true;
-  // A pre-vote carries the term that its sender would campaign in, so this node does not adopt that term.
+  // A pre-vote carries the term that its sender would campaign in, so this node does not adopt that
+  // term.
   if (m.type == MessageType::kPreVote) return true;
   if (m.type == MessageType::kPreVoteResponse && !m.reject) return true;
   // Only a granted vote resets the election timer (3.4). Otherwise a node with a fast clock and a

@@ -5,8 +5,8 @@
 //   first_index <= last_index + 1; entries first_index..last_index are contiguous, terms never
 //   fall; TermAt(first_index - 1) is known (it is the snapshot's last term, or 0 for index 0).
 // Threads: const functions may run at any time from any thread; at most one mutation at a time.
-// Errors: after kIo or kNoSpace, a mutation may or may not have taken effect. The caller must stop acknowledging, and
-// must never retry as though the first attempt had not happened.
+// Errors: after kIo or kNoSpace, a mutation may or may not have taken effect. The caller must stop
+// acknowledging, and must never retry as though the first attempt had not happened.
 #pragma once
 
 #include <cstdint>
@@ -81,8 +81,8 @@ class Storage : public LogReader {
   virtual Status Write(const LogBatch& batch) = 0;
   // Makes all earlier writes durable.
   virtual Status Sync() = 0;
-  // Records that the state machine has a durable checkpoint up to meta.index (<= last_index). Keeps the entries.
-  // Returns kSnapshotOutOfDate if `meta` is not newer than the current snapshot.
+  // Records that the state machine has a durable checkpoint up to meta.index (<= last_index). Keeps
+  // the entries. Returns kSnapshotOutOfDate if `meta` is not newer than the current snapshot.
   virtual Status CreateSnapshot(const SnapshotMeta& meta) = 0;
   // Removes entries up to and including index. kCompacted if index < first_index. kUnavailable if
   // index > last_index or above the snapshot's index, because entries without a snapshot are never
@@ -104,7 +104,8 @@ class Storage : public LogReader {
   Status Append(const std::vector<Entry>& entries) { return Write({.entries = &entries}); }
   Status SetHardState(const HardState& hard_state) { return Write({.hard_state = &hard_state}); }
   Status SetMembership(const Membership& membership) { return Write({.membership = &membership}); }
-  // Replaces the log by the snapshot. A null `state_dir` leaves the state machine's directory unchanged.
+  // Replaces the log by the snapshot. A null `state_dir` leaves the state machine's directory
+  // unchanged.
   Status ApplySnapshot(const SnapshotMeta& meta, const std::string* state_dir = nullptr) {
     return Write({.snapshot = &meta, .state_dir = state_dir});
   }

@@ -90,8 +90,9 @@ struct Membership {
   // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
   // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
-  // cluster_id, shard and generation identify the Raft group, and never change within it. A forced recovery (kiwi-ctl
-  // recover) starts a new Raft group with a higher generation. See docs/decisions/080.
+  // cluster_id, shard and generation identify the Raft group, and never change within it. A forced
+  // recovery (kiwi-ctl recover) starts a new Raft group with a higher generation. See
+  // docs/decisions/080.
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;
@@ -102,8 +103,8 @@ struct Membership {
   void Put(const Member& member);
   // True if the node is a voter or learner, in either half of a joint configuration.
   bool HasRole(NodeId id) const;
-  // Returns the cluster's feature level: the highest that all members support. NextMembership refuses a change that
-  // would lower it, because the log may contain commands that need it.
+  // Returns the cluster's feature level: the highest that all members support. NextMembership
+  // refuses a change that would lower it, because the log may contain commands that need it.
   uint64_t FeatureLevel() const;
   bool Valid() const;
   static auto Fields(auto& m) {

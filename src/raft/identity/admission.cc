@@ -30,14 +30,15 @@ Status CheckInitialMember(const Surveyed& node, size_t count) {
             at + " belongs to shard " + std::to_string(node.view->called_as) +
                 " of a cluster that calls it; run kiwi-ctl recover to see the options"};
   }
-  // Refuse if the node lists more peers than were named, because an omitted peer may have the cluster's data.
+  // Refuse if the node lists more peers than were named, because an omitted peer may have the
+  // cluster's data.
   if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
     return {StatusCode::kInvalidArgument, "name all nodes in raft.initial-members of " + at};
   return {};
 }
 
-// Returns the name of the file that the node has staged for --restore-from, or "". Any other staged file is left over
-// from a recovery.
+// Returns the name of the file that the node has staged for --restore-from, or "". Any other staged
+// file is left over from a recovery.
 std::string CloneOf(const NodeView& node) {
   return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
 }
@@ -85,16 +86,17 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
     KIWI_RETURN_IF_ERROR(CheckInitialMember(node, nodes.size()));
     initial_members.push_back(&*node.view);
   }
-  // Sort the initial members, so that two concurrent attempts contact the same node first. That node accepts only one
-  // of their join tokens, so only one cluster is bootstrapped.
+  // Sort the initial members, so that two concurrent attempts contact the same node first. That
+  // node accepts only one of their join tokens, so only one cluster is bootstrapped.
   std::ranges::sort(initial_members, {}, [](const NodeView* node) {
     return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
   });
   JoinToken record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
-  // A group's first generation is never compared with an earlier one, so it needs no real timestamp. A random time in
-  // the past distinguishes it from the first generations of other shards.
+  // A group's first generation is never compared with an earlier one, so it needs no real
+  // timestamp. A random time in the past distinguishes it from the first generations of other
+  // shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
   record.staged = CloneOf(*initial_members.front());
   for (const NodeView* const node : initial_members) {
@@ -190,7 +192,8 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
   for (const Surveyed& contact : contacts) {
     const std::string at = contact.address.ToString();
     if (!contact.view) return Wait(fmt::format("{} does not answer ({})", at, contact.error));
-    // Compare only the sizes of the peer lists, because they may name the same nodes by different addresses.
+    // Compare only the sizes of the peer lists, because they may name the same nodes by different
+    // addresses.
     if (self.peers.bootstrap && contact.view->peers.listed.size() != self.peers.listed.size())
       return Wait(at + " has another list of peers");
   }
@@ -207,8 +210,8 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         const NodeView& node, const raft::Member* known, bool running,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // Admission discards the disk's data. Without an operator, that is safe only if the disk is uninitialized, or if the
-  // current generation of the group has removed it.
+  // Admission discards the disk's data. Without an operator, that is safe only if the disk is
+  // uninitialized, or if the current generation of the group has removed it.
   if (!node.uninitialized() &&
       (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is already initialized");
@@ -272,8 +275,9 @@ bool HasTaken(const NodeView& self, const JoinToken& token) {
 
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.fenced() || !CheckToken(self, *other.record).ok()) return nullptr;
-  // The donor, whose data seed the group, never takes the record from another node. The others got the record from the
-  // donor, so a donor that lacks it must be running on an older copy of its disk.
+  // The donor, whose data seed the group, never takes the record from another node. The others got
+  // the record from the donor, so a donor that lacks it must be running on an older copy of its
+  // disk.
   return FindReservation(*other.record, self)->node == other.record->donor ? nullptr
                                                                            : &*other.record;
 }

@@ -1,6 +1,6 @@
-// Rules by which a node's disk (its data directory) becomes a member of a Raft group: by bootstrapping the group
-// together with other uninitialized nodes, or by joining it. Also decides when a disk is fenced, that is, shut out
-// because a recovery has replaced its group.
+// Rules by which a node's disk (its data directory) becomes a member of a Raft group: by
+// bootstrapping the group together with other uninitialized nodes, or by joining it. Also decides
+// when a disk is fenced, that is, shut out because a recovery has replaced its group.
 #pragma once
 
 #include <cstdint>
@@ -14,27 +14,31 @@ namespace kiwi::identity {
 
 // --- Bootstrapping a Raft group ---
 
-// Returns the JoinToken that bootstraps a new Raft group on `nodes`: the first shard of a new cluster (`cluster_id` 0),
-// or a further shard. All nodes must have answered and be uninitialized, and `nodes` must cover their
-// raft.initial-members. If one was started with --restore-from, the group begins with its data. Returns kBusy if a node
-// has not answered, and kInvalidArgument for any other obstacle.
+// Returns the JoinToken that bootstraps a new Raft group on `nodes`: the first shard of a new
+// cluster (`cluster_id` 0), or a further shard. All nodes must have answered and be uninitialized,
+// and `nodes` must cover their raft.initial-members. If one was started with --restore-from, the
+// group begins with its data. Returns kBusy if a node has not answered, and kInvalidArgument for
+// any other obstacle.
 Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluster_id,
                                 uint32_t shard, Entropy entropy);
 
-// Returns ok if the stored bootstrap `record` is still unused, and so may be delivered: all its nodes answer, and still
-// have the uninitialized disks that it names. Returns kBusy if a node is silent, because that node may hold the
-// cluster's data, and kInvalidArgument for any other obstacle.
+// Returns ok if the stored bootstrap `record` is still unused, and so may be delivered: all its
+// nodes answer, and still have the uninitialized disks that it names. Returns kBusy if a node is
+// silent, because that node may hold the cluster's data, and kInvalidArgument for any other
+// obstacle.
 Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record);
 
-// Makes the nodes in record->reservations voters, in order, up to `voters_max` (0: all). Other members become learners.
+// Makes the nodes in record->reservations voters, in order, up to `voters_max` (0: all). Other
+// members become learners.
 void AssignRoles(uint64_t voters_max, JoinToken* record);
-// Returns kInvalidArgument unless the members can reach each other at the addresses that they announce.
+// Returns kInvalidArgument unless the members can reach each other at the addresses that they
+// announce.
 Status CheckAddresses(const raft::Membership& membership);
 
 // --- Entering a group: on a node that is not a member ---
 
-// Returns the nodes to survey: the configured peers or, without any, NodeView::caller, the member that has recently
-// contacted this node.
+// Returns the nodes to survey: the configured peers or, without any, NodeView::caller, the member
+// that has recently contacted this node.
 std::vector<Address> ContactsOf(const NodeView& self);
 
 struct Step {
@@ -44,40 +48,43 @@ struct Step {
   Condition condition;  // The state that the node reports until the action succeeds.
 };
 
-// Decides from its contacts' answers whether a non-member waits, asks a leader to admit it, or bootstraps a cluster.
-// Before acting on kBootstrap, the node must have run long enough for an existing cluster to contact it, in case such a
-// cluster has a member at this address.
+// Decides from its contacts' answers whether a non-member waits, asks a leader to admit it, or
+// bootstraps a cluster. Before acting on kBootstrap, the node must have run long enough for an
+// existing cluster to contact it, in case such a cluster has a member at this address.
 Step NextStep(const NodeView& self, std::span<const Surveyed> contacts);
 
 // --- On a leader ---
 
-// Returns the JoinToken for a node that asks to join. Before it replies, the leader must commit the node's new member
-// record, as a learner. `known` is the member at the node's address, or null. `running` is true if that member's
-// current disk is connected. Errors: kBusy if asking again may help, and otherwise kInvalidArgument.
+// Returns the JoinToken for a node that asks to join. Before it replies, the leader must commit the
+// node's new member record, as a learner. `known` is the member at the node's address, or null.
+// `running` is true if that member's current disk is connected. Errors: kBusy if asking again may
+// help, and otherwise kInvalidArgument.
 Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         const NodeView& node, const raft::Member* known, bool running,
                         Entropy entropy);
-// Returns the JoinToken that makes `node` the member `id`, at an operator's request. Returns kInvalidArgument if
-// CheckToken refuses it, or if the node is already a member with another id.
+// Returns the JoinToken that makes `node` the member `id`, at an operator's request. Returns
+// kInvalidArgument if CheckToken refuses it, or if the node is already a member with another id.
 Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leader,
                           const NodeView& node, raft::NodeId id, Entropy entropy);
 
 // --- On any node ---
 
-// Returns kInvalidArgument unless the node may take the JoinToken, that is, give up its data to join the JoinToken's
-// group.
+// Returns kInvalidArgument unless the node may take the JoinToken, that is, give up its data to
+// join the JoinToken's group.
 Status CheckToken(const NodeView& self, const JoinToken& token);
 // Returns true if the node has taken this join token before.
 bool HasTaken(const NodeView& self, const JoinToken& token);
-// Returns other.record, the JoinToken that bootstrapped the group of `other`, if it names this node and this node
-// should take it. Otherwise returns null.
+// Returns other.record, the JoinToken that bootstrapped the group of `other`, if it names this node
+// and this node should take it. Otherwise returns null.
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other);
-// Returns true if `successor` belongs to this node's shard, and has a newer generation than any that the node knows.
+// Returns true if `successor` belongs to this node's shard, and has a newer generation than any
+// that the node knows.
 bool IsFencedBy(const NodeView& self, const raft::Membership& successor);
-// Returns true if a Hello from `other` should set self.caller: this node is orphaned(), and `other` is not.
+// Returns true if a Hello from `other` should set self.caller: this node is orphaned(), and `other`
+// is not.
 bool IsCaller(const NodeView& self, const NodeView& other);
-// Returns the newest generation of its group that the node knows of. Sets only cluster_id, shard and
-// generation.
+// Returns the newest generation of its group that the node knows of. Sets only cluster_id, shard
+// and generation.
 raft::Membership NewestKnown(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -1,5 +1,6 @@
-// The requests that nodes and kiwi-ctl send to a node about its identity (docs/formats.md, "Identity"). They travel
-// over the raft port, so the caller has proven the raft secret. Each of them may be repeated.
+// The requests that nodes and kiwi-ctl send to a node about its identity (docs/formats.md,
+// "Identity"). They travel over the raft port, so the caller has proven the raft secret. Each of
+// them may be repeated.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +17,8 @@
 
 namespace kiwi::identity {
 
-// Asks for the node's NodeView. Members send this, with their own view, to each member to which they are not connected.
+// Asks for the node's NodeView. Members send this, with their own view, to each member to which
+// they are not connected.
 struct Hello {
   std::optional<NodeView> from;
   bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
@@ -31,18 +33,20 @@ struct Ask {
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Makes the node join the group that `token` describes. The node replies once that is durable, and then restarts.
+// Makes the node join the group that `token` describes. The node replies once that is durable, and
+// then restarts.
 struct Adopt {
   JoinToken token;
 
   static auto Fields(auto& r) { return std::tie(r.token); }
 };
 
-// Tells a node that a recovery has replaced its Raft group by `successor`, so that it acknowledges nothing more. The
-// node replies once that is durable.
+// Tells a node that a recovery has replaced its Raft group by `successor`, so that it acknowledges
+// nothing more. The node replies once that is durable.
 struct Fence {
   raft::Membership successor;
-  // The Membership::generation that the operator has agreed to end, or 0. A node of a later one refuses.
+  // The Membership::generation that the operator has agreed to end, or 0. A node of a later one
+  // refuses.
   uint64_t ended = 0;
 
   bool IsStaleFor(const NodeView& node) const {
@@ -52,22 +56,24 @@ struct Fence {
   static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
 };
 
-// Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file, and returns the
-// file's name. A node has at most one staged file, in the format of a backup. JoinToken::staged can make it the data of
-// a new group.
+// Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file,
+// and returns the file's name. A node has at most one staged file, in the format of a backup.
+// JoinToken::staged can make it the data of a new group.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns at most kStagedPieceBytes of the node's staged file (see StageOwn) from `offset` on, or "" at its end.
+// Returns at most kStagedPieceBytes of the node's staged file (see StageOwn) from `offset` on, or
+// "" at its end.
 struct ReadStaged {
   uint64_t offset = 0;
 
   static auto Fields(auto& r) { return std::tie(r.offset); }
 };
 
-// Uploads the node's staged file (see StageOwn) piece by piece, in order. Offset 0 begins a new file. An empty piece
-// ends it; the node then checks that it can read the file, and returns its name.
+// Uploads the node's staged file (see StageOwn) piece by piece, in order. Offset 0 begins a new
+// file. An empty piece ends it; the node then checks that it can read the file, and returns its
+// name.
 struct WriteStaged {
   uint64_t offset = 0;
   std::string bytes;
@@ -75,27 +81,29 @@ struct WriteStaged {
   static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
 };
 
-// Lets a shard serve after this cold start without the usual confirmation by another shard that its data are current
-// (cluster/shards/core/check_in.h).
+// Lets a shard serve after this cold start without the usual confirmation by another shard that its
+// data are current (cluster/shards/core/check_in.h).
 struct Waive {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the users, functions and settings that a node of a shard has applied, as a shards::SharedCopy.
+// Returns the users, functions and settings that a node of a shard has applied, as a
+// shards::SharedCopy.
 struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the Peers options that the node would have after a restart, which rereads its configuration. Fails if the
-// configuration, the encryption keys or a full disk would keep the node from restarting with a JoinToken.
+// Returns the Peers options that the node would have after a restart, which rereads its
+// configuration. Fails if the configuration, the encryption keys or a full disk would keep the node
+// from restarting with a JoinToken.
 struct CheckRestart {
   bool needs_keys = true;  // False for a node whose data are replaced.
 
   static auto Fields(auto& r) { return std::tie(r.needs_keys); }
 };
 
-// Returns the node's newest ACL users, encoded by commands::EncodeUsers. A fenced node (see Fence) first applies its
-// whole log.
+// Returns the node's newest ACL users, encoded by commands::EncodeUsers. A fenced node (see Fence)
+// first applies its whole log.
 struct ReadUsers {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -125,9 +133,10 @@ std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
 // Sends CheckRestart. The error names the address. It is kBusy if the node is silent or restarting,
 // and otherwise kInvalidArgument.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
-// Sends the bootstrap `record` to the nodes in record.reservations, at their addresses in `surveyed`. Succeeds once the
-// first of them has it, because the nodes also pass it to each other. If the record has a donor, only the donor is sent
-// it. The donor passes it on after loading its data, so that no other node gives up its own data before then.
+// Sends the bootstrap `record` to the nodes in record.reservations, at their addresses in
+// `surveyed`. Succeeds once the first of them has it, because the nodes also pass it to each other.
+// If the record has a donor, only the donor is sent it. The donor passes it on after loading its
+// data, so that no other node gives up its own data before then.
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record);
 
 }  // namespace kiwi::identity

@@ -18,13 +18,15 @@ bool Belongs(const NodeView& node, const raft::Membership& group) {
 
 bool HasData(const NodeView& node) { return node.disk == Disk::kIntact || node.last_index != 0; }
 
-// Returns true if the node cannot send a snapshot without first committing an entry: its state is distrusted, or a
-// poison record keeps it from applying the entries that precede its new generation.
+// Returns true if the node cannot send a snapshot without first committing an entry: its state is
+// distrusted, or a poison record keeps it from applying the entries that precede its new
+// generation.
 bool CannotShare(const NodeView& node) {
   return node.distrusted || (node.record && node.applied_index < node.membership.index);
 }
 
-// Returns a key by which the best donor sorts highest. Within a generation, logs compare as in a Raft election.
+// Returns a key by which the best donor sorts highest. Within a generation, logs compare as in a
+// Raft election.
 auto Rank(const NodeView& node) {
   return std::tuple(HasData(node), node.membership.generation, !node.distrusted, node.last_term,
                     node.last_index, node.applied_index, node.disk == Disk::kIntact);
@@ -47,7 +49,8 @@ Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
   return newest;
 }
 
-// Returns the nodes that take part in the recovery. The first one is the donor, whose data are kept.
+// Returns the nodes that take part in the recovery. The first one is the donor, whose data are
+// kept.
 Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& request,
                                                    std::span<const Surveyed> nodes,
                                                    const raft::Membership& group) {
@@ -63,8 +66,8 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (initial_members.empty()) return Impossible("no node of the cluster answers" + why);
-  // If no node knows the old cluster id, a silent node could never be told that its group has ended, so all must
-  // answer.
+  // If no node knows the old cluster id, a silent node could never be told that its group has
+  // ended, so all must answer.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -84,8 +87,8 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   return initial_members;
 }
 
-// Adds each initial member to record->reservations. Each gets the id of the old member at its address, except that a
-// donor with an intact disk keeps its own id.
+// Adds each initial member to record->reservations. Each gets the id of the old member at its
+// address, except that a donor with an intact disk keeps its own id.
 void AssignReservations(std::span<const Surveyed> initial_members, const raft::Membership& group,
                         Entropy entropy, JoinToken* record) {
   for (const Surveyed& initial_member : initial_members) {
@@ -149,8 +152,8 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
       }
       all.push_back(std::move(node));
     }
-    // From now on, follow only the group that the first answers have named. If they name different groups, stop;
-    // PlanRecovery reports that.
+    // From now on, follow only the group that the first answers have named. If they name different
+    // groups, stop; PlanRecovery reports that.
     const Result<raft::Membership> newest = NewestMembership(all, wanted);
     if (!newest.ok()) return all;
     wanted = *newest;
@@ -190,7 +193,8 @@ bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group)
       candidate->membership.voters.size() > 1) {
     return false;
   }
-  // The candidate counts votes by its own, possibly older membership, so it needs a quorum in that one too.
+  // The candidate counts votes by its own, possibly older membership, so it needs a quorum in that
+  // one too.
   return has_quorum(*newest) && candidate != nullptr && has_quorum(candidate->membership);
 }
 
@@ -251,7 +255,8 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // Send Fence to the leader last, so that it has applied everything that the group has acknowledged.
+  // Send Fence to the leader last, so that it has applied everything that the group has
+  // acknowledged.
   std::vector<Surveyed> order = confirmed.initial_members;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });

@@ -94,8 +94,8 @@ std::string Condition::ToString() const {
 
 Condition ConditionOf(const NodeView& node) {
   if (node.fenced_by != 0) {
-    // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun. If so, it suggests
-    // `replace`.
+    // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun.
+    // If so, it suggests `replace`.
     return {State::kFenced,
             fmt::format("a recovery has ended generation {}, to which this disk belongs",
                         GenerationNumber(node.membership.generation)),

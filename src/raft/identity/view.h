@@ -1,6 +1,6 @@
-// The types of the identity rules: the view that a node reports of itself, the join token that gives
-// disks their places in a group, and the states in which a node refuses clients. A group is the
-// Raft group of one shard.
+// The types of the identity rules: the view that a node reports of itself, the join token that
+// gives disks their places in a group, and the states in which a node refuses clients. A group is
+// the Raft group of one shard.
 #pragma once
 
 #include <algorithm>
@@ -22,22 +22,24 @@ inline constexpr size_t kMembersMax = 1000;
 // The id of a new node may exceed the highest id so far by at most this much.
 inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 
-// Name prefix of a staged file (NodeView::staged) that belongs to no cluster and seeds a new one (--restore-from).
+// Name prefix of a staged file (NodeView::staged) that belongs to no cluster and seeds a new one
+// (--restore-from).
 inline constexpr std::string_view kClonePrefix = "clone-";
 
 // Returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
-// A generation (Membership::generation) identifies one life of a Raft group, from a bootstrap or recovery to the next
-// recovery. It packs a time, a counter and random bits, and a later one compares higher. The time orders generations
-// that were begun independently. Operators see only the counter.
+// A generation (Membership::generation) identifies one life of a Raft group, from a bootstrap or
+// recovery to the next recovery. It packs a time, a counter and random bits, and a later one
+// compares higher. The time orders generations that were begun independently. Operators see only
+// the counter.
 inline constexpr int kGenerationRandomBits = 18;
 inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// Returns a generation whose counter follows that of `after`. It compares higher than `after` even if `time_s`, the
-// Unix time in seconds, is too low.
+// Returns a generation whose counter follows that of `after`. It compares higher than `after` even
+// if `time_s`, the Unix time in seconds, is too low.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
@@ -55,7 +57,8 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// One node's place in a JoinToken: reserves the member id `node` for the node that has this address and this disk id.
+// One node's place in a JoinToken: reserves the member id `node` for the node that has this address
+// and this disk id.
 struct Reservation {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
@@ -65,16 +68,17 @@ struct Reservation {
   bool operator==(const Reservation&) const = default;
 };
 
-// A one-time permission for the disks in `reservations` to become members of a Raft group; there is no other way to
-// join. A token that begins a generation is called a bootstrap record; a leader issues all others. Taking a token gives
-// the disk a new id, the one in `membership`, so no token works twice.
+// A one-time permission for the disks in `reservations` to become members of a Raft group; there is
+// no other way to join. A token that begins a generation is called a bootstrap record; a leader
+// issues all others. Taking a token gives the disk a new id, the one in `membership`, so no token
+// works twice.
 struct JoinToken {
   raft::Membership membership;
   std::vector<Reservation> reservations;
   // The member from which the others get the data. Without one, all begin empty.
   raft::NodeId donor = raft::kNoNode;
-  // The name of the donor's file with the group's data (NodeView::staged). If empty, the donor keeps its log and its
-  // disk id.
+  // The name of the donor's file with the group's data (NodeView::staged). If empty, the donor
+  // keeps its log and its disk id.
   std::string staged;
   uint64_t hash_seed = 0;  // Only for a group that begins empty.
   // The first commands of the new group, in their logged form. They count as committed.
@@ -134,25 +138,28 @@ struct NodeView {
   // The log's last index. If the disk is not intact: the index of a remaining checkpoint, or 0.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
-  // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have equal names.
+  // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have
+  // equal names.
   std::string staged;
-  // The JoinToken that bootstrapped the group, until the group has committed an entry. The initial members get it from
-  // each other through this field. Includes the commands only for Hello::whole_record.
+  // The JoinToken that bootstrapped the group, until the group has committed an entry. The initial
+  // members get it from each other through this field. Includes the commands only for
+  // Hello::whole_record.
   std::optional<JoinToken> record;
   std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shards::ShardView, or nothing.
-  // The shard that lists this uninitialized node as a member, according to a recent call from another shard. 0: none.
+  // The shard that lists this uninitialized node as a member, according to a recent call from
+  // another shard. 0: none.
   uint32_t called_as = 0;
-  // Term and index of the log entry whose ACL users ReadUsers returns, or 0. After damage it may be later than the
-  // checkpoint.
+  // Term and index of the log entry whose ACL users ReadUsers returns, or 0. After damage it may be
+  // later than the checkpoint.
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
 
   bool uninitialized() const { return disk == Disk::kUninitialized; }
   bool fenced() const { return fenced_by != 0 || removed; }
-  // Returns true if the node has lost track of its group: it knows no cluster, was removed, or a recovery has replaced
-  // the group.
+  // Returns true if the node has lost track of its group: it knows no cluster, was removed, or a
+  // recovery has replaced the group.
   bool orphaned() const { return membership.cluster_id == 0 || fenced(); }
   bool Valid() const;
   static auto Fields(auto& v) {
@@ -193,7 +200,8 @@ enum class State : uint8_t {
 
 std::string_view NameOf(State state);
 
-// The kiwi-ctl subcommand that gets a node out of its state. An enum, so that the simulator can act on the advice.
+// The kiwi-ctl subcommand that gets a node out of its state. An enum, so that the simulator can act
+// on the advice.
 enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
 
 struct Condition {
@@ -208,7 +216,8 @@ struct Condition {
   bool operator==(const Condition&) const = default;
 };
 
-// Returns whether a node that is initialized can serve, and why not. For an uninitialized node, use NextStep.
+// Returns whether a node that is initialized can serve, and why not. For an uninitialized node, use
+// NextStep.
 Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

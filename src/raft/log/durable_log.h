@@ -1,7 +1,7 @@
-// The durable Raft log, independent of its engine. This class validates mutations and serves reads; an engine adds the
-// disk access (open_log.h opens one). The newest entries stay in memory, so that the applier and healthy followers
-// never read the disk. This class encrypts entries before any engine sees them, and keeps them unencrypted in memory
-// (entry_cipher.h).
+// The durable Raft log, independent of its engine. This class validates mutations and serves reads;
+// an engine adds the disk access (open_log.h opens one). The newest entries stay in memory, so that
+// the applier and healthy followers never read the disk. This class encrypts entries before any
+// engine sees them, and keeps them unencrypted in memory (entry_cipher.h).
 //
 // Threads: as for Storage. Sync() may run concurrently with one mutation, and covers every write
 // that returned before the call. Reads of recent entries, and all other const methods, take one
@@ -52,10 +52,10 @@ class DurableLog : public Storage {
   // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
   virtual Status ReleaseAllSpace() = 0;
 
-  // Makes the log writable again once the cause of an error is gone. Checks that the disk is writable, and rereads the
-  // log as at startup. Earlier writes are present. The failed mutation took effect completely or not at all, so the
-  // owner must read the state again. Returns kCorruption if the disk has lost acknowledged entries. Counts as a
-  // mutation.
+  // Makes the log writable again once the cause of an error is gone. Checks that the disk is
+  // writable, and rereads the log as at startup. Earlier writes are present. The failed mutation
+  // took effect completely or not at all, so the owner must read the state again. Returns
+  // kCorruption if the disk has lost acknowledged entries. Counts as a mutation.
   Status Resume();
 
   // Rereads the log from the disk, and returns kCorruption if it is damaged. May run concurrently
@@ -63,9 +63,9 @@ class DurableLog : public Storage {
   // returning an error.
   using Pace = FunctionRef<Status(uint64_t bytes)>;
   virtual Status Verify(Pace pace) const;
-  // Rewrites the log, to get rid of damaged files or old keys. Drops the entries that the durable `checkpoint` covers,
-  // up to `drop_max`, and writes the rest under the current key. Durable on return, and counts as a mutation. Returns
-  // kCorruption if a remaining entry is damaged too.
+  // Rewrites the log, to get rid of damaged files or old keys. Drops the entries that the durable
+  // `checkpoint` covers, up to `drop_max`, and writes the rest under the current key. Durable on
+  // return, and counts as a mutation. Returns kCorruption if a remaining entry is damaged too.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
   // Returns the payload bytes of the entries that are kept in memory.
@@ -89,7 +89,8 @@ class DurableLog : public Storage {
 
  private:
   // --- The engine's part ---
-  // The non-const methods below run one at a time. Those that remove entries never run concurrently with ReadStored.
+  // The non-const methods below run one at a time. Those that remove entries never run concurrently
+  // with ReadStored.
 
   // Reads and checks the whole log into *state, which is empty.
   virtual Status Recover(LogState* state) = 0;
@@ -107,7 +108,8 @@ class DurableLog : public Storage {
   // Reads the entries in [lo, end), all of which exist, and appends them to *entries.
   virtual Status ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const = 0;
 
-  // RecoverUnsealed calls Recover and decrypts the entries. StoreSealed encrypts them and calls Store.
+  // RecoverUnsealed calls Recover and decrypts the entries. StoreSealed encrypts them and calls
+  // Store.
   Status RecoverUnsealed(LogState* state);
   Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                      LogIndex last) KIWI_EXCLUDES(mu_);
@@ -125,8 +127,8 @@ class DurableLog : public Storage {
   // First entry that a failed mutation may have removed. Used only by the mutating thread.
   LogIndex uncertain_from_ = kNoLimit;
 
-  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk and in state_. Shared
-  // while entries are read from the disk, so that the disk matches state_.
+  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk
+  // and in state_. Shared while entries are read from the disk, so that the disk matches state_.
   mutable SharedMutex rewrite_mu_;
   mutable Mutex mu_;
   LogState state_ KIWI_GUARDED_BY(mu_);

@@ -13,10 +13,12 @@ namespace {
 
 // A data key is replaced after 64 GiB, far below the limits of AES-GCM.
 constexpr uint64_t kBytesPerDataKey = uint64_t{1} << 36;
-// An encrypted payload begins with the entry's original type, the wrapped data key and the nonce (Sealer::next_number).
+// An encrypted payload begins with the entry's original type, the wrapped data key and the nonce
+// (Sealer::next_number).
 constexpr size_t kSealedHeadBytes = 1 + storage::kWrappedKeyBytes + sizeof(uint64_t);
 
-// The AES-GCM associated data of an entry, which keep it from being moved to another index, term or log.
+// The AES-GCM associated data of an entry, which keep it from being moved to another index, term or
+// log.
 class EntryPosition {
  public:
   EntryPosition(uint64_t disk_id, const Entry& entry, EntryType type)

@@ -1,6 +1,7 @@
-// Encrypts the payloads of entries on their way to the log's engine (docs/formats.md, "Encrypted entries"). An
-// encrypted entry has the type kSealedEntry and carries its wrapped data key, so engines store, check and copy it like
-// any other. Its authentication tag binds it to its index, term and type, and to the disk id of its log.
+// Encrypts the payloads of entries on their way to the log's engine (docs/formats.md, "Encrypted
+// entries"). An encrypted entry has the type kSealedEntry and carries its wrapped data key, so
+// engines store, check and copy it like any other. Its authentication tag binds it to its index,
+// term and type, and to the disk id of its log.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +21,8 @@ class EntrySealer {
   // `keys` must outlive the sealer.
   explicit EntrySealer(const storage::Keyring* keys) : keys_(*keys) {}
 
-  // Replaces each entry by its encrypted form. Does nothing if the current master key is "none" (no encryption).
+  // Replaces each entry by its encrypted form. Does nothing if the current master key is "none" (no
+  // encryption).
   Status Seal(uint64_t disk_id, std::span<Entry> entries);
 
  private:
@@ -37,8 +39,8 @@ class EntryUnsealer {
   // `keys` must outlive the unsealer.
   explicit EntryUnsealer(const storage::Keyring* keys) : keys_(*keys) {}
 
-  // Replaces a stored entry by its plain form. Returns kConfig if its master key is missing. Returns kCorruption
-  // if it was altered, or if it is not encrypted and the keyring lacks "none".
+  // Replaces a stored entry by its plain form. Returns kConfig if its master key is missing.
+  // Returns kCorruption if it was altered, or if it is not encrypted and the keyring lacks "none".
   Status Unseal(uint64_t disk_id, Entry* entry);
 
  private:

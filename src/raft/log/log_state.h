@@ -22,7 +22,8 @@ class EntryUnsealer;
 
 class LogState {
  public:
-  // Caches the newest entries up to `cache_bytes_max` bytes of payload. The last entry is cached whatever its size.
+  // Caches the newest entries up to `cache_bytes_max` bytes of payload. The last entry is cached
+  // whatever its size.
   explicit LogState(uint64_t cache_bytes_max) : cache_bytes_max_(cache_bytes_max) {}
 
   // Effect of a valid batch on the entries.
@@ -42,12 +43,13 @@ class LogState {
   void SetSnapshot(const SnapshotMeta& meta) { snapshot_ = meta; }
   void Compact(LogIndex index);
 
-  // Validates a read of [lo, hi), with the errors of LogReader::Entries. On success, *end is the index after the last
-  // entry to return, limited by hi and max_bytes.
+  // Validates a read of [lo, hi), with the errors of LogReader::Entries. On success, *end is the
+  // index after the last entry to return, limited by hi and max_bytes.
   Status CheckRead(LogIndex lo, LogIndex hi, uint64_t max_bytes, LogIndex* end) const;
   Result<Term> TermAt(LogIndex index) const;
 
-  // Returns the index of the oldest cached entry. If the log has entries, cached_first() <= last_index().
+  // Returns the index of the oldest cached entry. If the log has entries, cached_first() <=
+  // last_index().
   LogIndex cached_first() const { return last_index_ + 1 - cache_.size(); }
   const Entry& cached(LogIndex index) const { return cache_[index - cached_first()]; }
   // Payload bytes of the entries in [lo, end) that are not in memory. All of them must be in the
@@ -74,11 +76,11 @@ class LogState {
   void SetUnsealer(EntryUnsealer* unsealer) { unsealer_ = unsealer; }
   void Restore(LogIndex base_index, Term base_term);
   void SetBaseTerm(Term base_term) { base_term_ = base_term; }
-  // Decodes `value` into the field that `key` names (log_record.h), which must not be kBaseKey. Returns kCorruption if
-  // it does not decode.
+  // Decodes `value` into the field that `key` names (log_record.h), which must not be kBaseKey.
+  // Returns kCorruption if it does not decode.
   Status SetRecord(std::string_view key, std::string_view value);
-  // Decrypts and appends an entry from the disk. Returns kCorruption if it does not follow the last one, or the error
-  // from decrypting it.
+  // Decrypts and appends an entry from the disk. Returns kCorruption if it does not follow the last
+  // one, or the error from decrypting it.
   Status AppendStored(Entry entry);
   void DropEntries(LogIndex from);  // Drops `from` and all later entries.
   // Checks that the records agree with each other and with the entries.

@@ -129,7 +129,8 @@ Status LogStorage::StoreBase(const LogBase& base, LogIndex first) {
   return WriteBatch(false);
 }
 
-// Overwrites the entries under their existing keys. The backend later removes its old files by itself.
+// Overwrites the entries under their existing keys. The backend later removes its old files by
+// itself.
 Status LogStorage::StoreAnew(const LogState& state, const std::vector<Entry>& entries,
                              LogIndex first) {
   if (first < state.first_index())

@@ -21,8 +21,8 @@ struct OpenLogOptions {
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
-// Creates the folder if it is missing. kConfig: there is no such engine, or the folder holds a log of
-// another one. Other errors as for SegmentLog::Open and storage::OpenBackend.
+// Creates the folder if it is missing. kConfig: there is no such engine, or the folder holds a log
+// of another one. Other errors as for SegmentLog::Open and storage::OpenBackend.
 Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options);
 
 }  // namespace kiwi::raft

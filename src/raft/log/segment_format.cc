@@ -135,8 +135,8 @@ Status FrameReader::SectorDamage() const {
 }
 
 Result<bool> FrameReader::Next() {
-  // After an unsynced frame, a bad sector checksum need not be damage: a power failure can tear a sector that is being
-  // rewritten during writeback.
+  // After an unsynced frame, a bad sector checksum need not be damage: a power failure can tear a
+  // sector that is being rewritten during writeback.
   const bool may_be_torn = head_.Has(FrameHead::kUnsynced);
   const auto none = [&](Found found) {
     if (found == Found::kDamage && !may_be_torn) return Result<bool>(SectorDamage());

@@ -79,8 +79,8 @@ struct FrameHead {
   bool ProvesOlderDurable() const { return Has(kOlderDurable) || durable > 0 || !Has(kUnsynced); }
 };
 
-// The head's checksum covers the segment's `epoch` and the frame's `position`, so that bytes from an earlier use of the
-// file, or from another offset, never pass for a frame.
+// The head's checksum covers the segment's `epoch` and the frame's `position`, so that bytes from
+// an earlier use of the file, or from another offset, never pass for a frame.
 std::string EncodeFrameHead(const FrameHead& head, uint64_t epoch, uint64_t position);
 bool DecodeFrameHead(std::string_view bytes, uint64_t epoch, uint64_t position, FrameHead* head);
 
@@ -89,8 +89,8 @@ void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
 // Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);
 
-// Reads the frames of a segment in order. At the end of the complete frames, it distinguishes a torn write from damage.
-// Not thread-safe.
+// Reads the frames of a segment in order. At the end of the complete frames, it distinguishes a
+// torn write from damage. Not thread-safe.
 class FrameReader {
  public:
   // `position` must be the start of a frame. Reads the file in pieces of about `window_bytes`.
@@ -130,8 +130,8 @@ class FrameReader {
   uint64_t end_;
 };
 
-// A range of frames in one segment. It holds the entries from `first` up to, but excluding, the next region's `first`.
-// Any later entries in these frames have been truncated.
+// A range of frames in one segment. It holds the entries from `first` up to, but excluding, the
+// next region's `first`. Any later entries in these frames have been truncated.
 struct LogRegion {
   LogIndex first = 0;
   SegmentRef segment;
@@ -161,11 +161,12 @@ class EntryPlaces {
 
 uint64_t EntryItemBytes(const Entry& entry);
 void AppendEntryItem(const Entry& entry, storage::SectorWriter* writer);
-// Encodes all records of `state` (hard state, membership and so on) as the items of a segment's first frame.
+// Encodes all records of `state` (hard state, membership and so on) as the items of a segment's
+// first frame.
 std::string StateItems(const LogState& state);
 
-// Reads the entries in [lo, end), which must lie in the region, and appends them to *entries. Returns kCorruption if
-// one is missing.
+// Reads the entries in [lo, end), which must lie in the region, and appends them to *entries.
+// Returns kCorruption if one is missing.
 Status ReadRegion(const LogRegion& region, LogIndex lo, LogIndex end, std::vector<Entry>* entries);
 
 }  // namespace kiwi::raft

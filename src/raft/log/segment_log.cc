@@ -30,8 +30,8 @@ SegmentLog::SegmentLog(const SegmentLogOptions& options,
       folder_(std::move(folder)),
       pool_(folder_.get(), storage::RoundUpToBlock(options.segment_bytes), &failure_) {}
 
-// Appends an empty frame, which records that everything before it is durable. Without it, recovery would mistake a loss
-// of the last synced writes for a torn write.
+// Appends an empty frame, which records that everything before it is durable. Without it, recovery
+// would mistake a loss of the last synced writes for a torn write.
 SegmentLog::~SegmentLog() {
   const std::shared_ptr<storage::SectorWriter> last = writer();
   if (!last || !last->synced() || !watch_.Check().ok()) return;
@@ -114,7 +114,8 @@ Status SegmentLog::Store(const LogBatch& batch, const LogState::Plan& plan, LogI
                 [this](std::string_view key, const auto& record) { AddRecord(key, record); });
   if (records_.empty() && !plan.has_new_entries) return batch.sync ? Sync() : Status();
   const bool replaces = batch.snapshot != nullptr;
-  // Always sync a frame that replaces the log with a snapshot, because the older segments are reused right afterwards.
+  // Always sync a frame that replaces the log with a snapshot, because the older segments are
+  // reused right afterwards.
   KIWI_RETURN_IF_ERROR(WriteFrame(plan.has_new_entries ? &batch : nullptr, plan.skip,
                                   replaces ? FrameHead::kReplacesLog : 0, batch.sync || replaces));
   {
@@ -206,8 +207,8 @@ Status SegmentLog::SealPrevious(bool sync) {
   return WriteSegmentHeader(previous.file, header, sync);
 }
 
-// Switches to a new segment. Its header and its kState frame are only buffered, and are written together with the
-// caller's frame.
+// Switches to a new segment. Its header and its kState frame are only buffered, and are written
+// together with the caller's frame.
 Status SegmentLog::BeginSegment(uint64_t frame_bytes, uint8_t unsynced) {
   const std::shared_ptr<storage::SectorWriter> old = writer();
   if (unsynced == 0) KIWI_RETURN_IF_ERROR(old->Sync());

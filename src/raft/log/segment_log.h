@@ -1,14 +1,16 @@
-// The default engine of the log: fixed-size segment files that are recycled and overwritten in place
-// (segment_format.h). The files' disk blocks are already allocated and written, so a synced Write() is a single write
-// to the file, without a metadata change, a second log or background compaction.
+// The default engine of the log: fixed-size segment files that are recycled and overwritten in
+// place (segment_format.h). The files' disk blocks are already allocated and written, so a synced
+// Write() is a single write to the file, without a metadata change, a second log or background
+// compaction.
 //
 // Each mutation is one frame, which is either complete or counts as never written. Each segment
 // starts with all records (hard state, membership and so on), so older segments are needed only for
 // their entries.
 //
-// Open and Resume copy all segments that may not be durable into a new one. So nothing is ever appended after a torn
-// write, and nothing is trusted that may be only in the page cache. If the disk is too full for the copy, the log opens
-// as failed: it can be read, and accepts writes after a Resume().
+// Open and Resume copy all segments that may not be durable into a new one. So nothing is ever
+// appended after a torn write, and nothing is trusted that may be only in the page cache. If the
+// disk is too full for the copy, the log opens as failed: it can be read, and accepts writes after
+// a Resume().
 #pragma once
 
 #include <cstdint>
@@ -63,7 +65,8 @@ class SegmentLog final : public DurableLog {
   SegmentLog(const SegmentLogOptions& options, std::unique_ptr<storage::DirectoryLock> lock,
              std::unique_ptr<storage::BlockFolder> folder);
 
-  // If `failure` is an error, opens the log read-only, as if a write had failed with it. Otherwise opens it normally.
+  // If `failure` is an error, opens the log read-only, as if a write had failed with it. Otherwise
+  // opens it normally.
   static Result<std::unique_ptr<SegmentLog>> OpenAs(const SegmentLogOptions& options,
                                                     const Status& failure);
 
@@ -83,7 +86,8 @@ class SegmentLog final : public DurableLog {
   // Loads the log like ReadFolder, but rewrites nothing. Used when the disk is too full at Open.
   Status ReadOnly(LogState* state);
   Result<Found> FindSegments() const;
-  // Replays found->chain into *state and places_. Returns how many of its oldest segments are known to be durable.
+  // Replays found->chain into *state and places_. Returns how many of its oldest segments are known
+  // to be durable.
   Result<size_t> Replay(Found* found, LogState* state);
   // Keeps the first `kept` segments, which are durable, and rewrites the others into one durable
   // segment.
@@ -92,14 +96,16 @@ class SegmentLog final : public DurableLog {
                      storage::SectorWriter* writer, EntryPlaces* places) const;
   Status ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                       const SegmentFile& file);
-  // Syncs the frames in `writer` and the header of `next`, and makes `next` the newest segment. Keeps the oldest `kept`
-  // segments before it, and returns the others.
+  // Syncs the frames in `writer` and the header of `next`, and makes `next` the newest segment.
+  // Keeps the oldest `kept` segments before it, and returns the others.
   Result<std::vector<SegmentRef>> Publish(size_t kept, const SegmentRef& next,
                                           const std::shared_ptr<storage::SectorWriter>& writer,
                                           EntryPlaces places);
-  // Sets SegmentHeader::sealed in the second-newest segment, so that a loss of the newest one can be detected.
+  // Sets SegmentHeader::sealed in the second-newest segment, so that a loss of the newest one can
+  // be detected.
   Status SealPrevious(bool sync);
-  // Checks the segment up to position `end`. Opens its file again by name, to notice a deleted or replaced one.
+  // Checks the segment up to position `end`. Opens its file again by name, to notice a deleted or
+  // replaced one.
   Status VerifySegment(const Segment& segment, uint64_t end, Pace pace) const;
 
   // Writes records_ and the entries of `batch` (which may be null) as one frame.
@@ -136,7 +142,8 @@ class SegmentLog final : public DurableLog {
   mutable Mutex places_mu_;
   EntryPlaces places_ KIWI_GUARDED_BY(places_mu_);
   std::shared_ptr<storage::SectorWriter> writer_ KIWI_GUARDED_BY(places_mu_);
-  // The writers of full segments whose last writes may not be durable, oldest first. They are synced before writer_.
+  // The writers of full segments whose last writes may not be durable, oldest first. They are
+  // synced before writer_.
   Writers full_ KIWI_GUARDED_BY(places_mu_);
   uint64_t segment_bytes_ KIWI_GUARDED_BY(places_mu_) = 0;  // total size of segments_
 };

@@ -14,7 +14,8 @@
 namespace kiwi::raft {
 namespace {
 
-// If Take is called at shorter intervals than this, new files are not zeroed, because there is no time for it.
+// If Take is called at shorter intervals than this, new files are not zeroed, because there is no
+// time for it.
 constexpr int64_t kQuickNs = 2'000'000'000;
 
 Status EmptyFirstBlock(storage::BlockFile* file) {
@@ -72,8 +73,8 @@ Result<SegmentFile> SegmentPool::TakeNew(uint64_t bytes) {
     MutexLock lock(mu_);
     number = ++last_number_;
   }
-  // Allocate the blocks without zeroing them: the caller is waiting, and zeroing costs more than the metadata update
-  // that it saves.
+  // Allocate the blocks without zeroing them: the caller is waiting, and zeroing costs more than
+  // the metadata update that it saves.
   return Create(number, std::max<uint64_t>(file_bytes_, storage::RoundUpToBlock(bytes)),
                 storage::BlockFolder::Blocks::kReserved);
 }

@@ -1,7 +1,7 @@
-// Supplies the files for the log's next segments, so that writes do not wait for them. Compacted segments are reused,
-// because their blocks are already allocated and written. A background thread prepares new files, and syncs full
-// segments. While the log grows quickly, new files are allocated but not filled with zeros, because zeroing them would
-// compete with the log for the disk.
+// Supplies the files for the log's next segments, so that writes do not wait for them. Compacted
+// segments are reused, because their blocks are already allocated and written. A background thread
+// prepares new files, and syncs full segments. While the log grows quickly, new files are allocated
+// but not filled with zeros, because zeroing them would compete with the log for the disk.
 //
 // A free file has an empty first block, so its old content is never mistaken for a segment.
 #pragma once
@@ -29,15 +29,16 @@ struct SegmentFile {
 // Thread-safe.
 class SegmentPool {
  public:
-  // New files have `file_bytes` bytes, unless a caller asks for more. Errors of SyncSoon go to `failures`. `folder` and
-  // `failures` must outlive the pool.
+  // New files have `file_bytes` bytes, unless a caller asks for more. Errors of SyncSoon go to
+  // `failures`. `folder` and `failures` must outlive the pool.
   SegmentPool(storage::BlockFolder* folder, uint64_t file_bytes, storage::FailureLatch* failures);
   ~SegmentPool();
   SegmentPool(const SegmentPool&) = delete;
   SegmentPool& operator=(const SegmentPool&) = delete;
 
-  // A new pool is stopped. Stop() waits for the background thread and forgets all files, so that the folder can be
-  // read. Start() resumes with the files in `free`, and numbers new files above `last_number`.
+  // A new pool is stopped. Stop() waits for the background thread and forgets all files, so that
+  // the folder can be read. Start() resumes with the files in `free`, and numbers new files above
+  // `last_number`.
   void Stop();
   void Start(std::vector<SegmentFile> free, uint64_t last_number);
   // Returns a file of at least this size, which is free or new.
@@ -48,8 +49,8 @@ class SegmentPool {
   void Give(SegmentFile file);
   // Syncs a segment that is full, in the background.
   void SyncSoon(std::shared_ptr<storage::SectorWriter> full);
-  // Removes surplus free files. Call after each compaction. Keeps one file more than were taken in the busier of the
-  // last two intervals between calls.
+  // Removes surplus free files. Call after each compaction. Keeps one file more than were taken in
+  // the busier of the last two intervals between calls.
   void Shrink();
   // Removes all free files but one.
   void Trim();

@@ -63,8 +63,8 @@ Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frame
     return frames->Damage(0, fmt::format("entries {} to {} are missing before this segment",
                                          state_->last_index() + 1, header.last_index));
   }
-  // Truncate the log to header.last_index, because a segment from SegmentLog::Rewrite holds copies of the later
-  // entries, or omits them if they were truncated.
+  // Truncate the log to header.last_index, because a segment from SegmentLog::Rewrite holds copies
+  // of the later entries, or omits them if they were truncated.
   if (header.last_index < state_->base_index()) {
     state_->Restore(header.last_index, header.last_term);
     places_->Clear();
@@ -112,8 +112,9 @@ Status SegmentReplay::AddEntry(const Entry& entry) {
   if (frame_first_ == 0) {
     frame_first_ = entry.index;
     if (entry.index <= state_->base_index()) {
-      // This entry overwrote entries of a segment that has since been compacted. Restart the log just before it. The
-      // base term is unknown, but Finish sets the base from the last LogBase record.
+      // This entry overwrote entries of a segment that has since been compacted. Restart the log
+      // just before it. The base term is unknown, but Finish sets the base from the last LogBase
+      // record.
       state_->Restore(entry.index - 1, 0);
       places_->Clear();
     } else if (entry.index <= state_->last_index()) {
@@ -246,8 +247,9 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
     const uint64_t wanted = found.chain.empty() ? number : found.chain.front()->header.previous;
     bool belongs = number == wanted;
     if (number < wanted) {
-      // The chain's predecessor is missing. Either it was compacted, and the chain is complete, or a power failure took
-      // it before any sync. In that case, drop the unsynced chain and begin a new one with this segment.
+      // The chain's predecessor is missing. Either it was compacted, and the chain is complete, or
+      // a power failure took it before any sync. In that case, drop the unsynced chain and begin a
+      // new one with this segment.
       KIWI_ASSIGN_OR_RETURN(belongs, found.DropUnsyncedFrom(0));
     }
     if (belongs) {
@@ -286,8 +288,8 @@ Status SegmentLog::ReadOnly(LogState* state) {
 
 Status SegmentLog::ReadFolder(LogState* state) {
   pool_.Stop();
-  // Sync the folder before any spare file gets entries: an interrupted BlockFolder::Create may have left one whose name
-  // is not durable.
+  // Sync the folder before any spare file gets entries: an interrupted BlockFolder::Create may have
+  // left one whose name is not durable.
   KIWI_RETURN_IF_ERROR(folder_->Sync());
   KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
   const bool resumes = !segments_.empty();
@@ -298,8 +300,8 @@ Status SegmentLog::ReadFolder(LogState* state) {
     pool_.Start(std::move(found.free), found.last_file);
     return pool_.Take(0);
   };
-  // Rewrite needs a free file. Resume takes it before the replay, to fail early on a full disk. Open takes it
-  // afterwards, so that the folder of a damaged log stays unchanged.
+  // Rewrite needs a free file. Resume takes it before the replay, to fail early on a full disk.
+  // Open takes it afterwards, so that the folder of a damaged log stays unchanged.
   SegmentFile file;
   if (resumes) {
     KIWI_ASSIGN_OR_RETURN(file, take_file());
@@ -381,8 +383,8 @@ Result<std::vector<SegmentRef>> SegmentLog::Publish(
     size_t kept, const SegmentRef& next, const std::shared_ptr<storage::SectorWriter>& writer,
     EntryPlaces places) {
   KIWI_RETURN_IF_ERROR(writer->Write(true));
-  // Write the header last: recovery ignores a file without one, so the segment appears only once its frames are
-  // durable.
+  // Write the header last: recovery ignores a file without one, so the segment appears only once
+  // its frames are durable.
   KIWI_RETURN_IF_ERROR(WriteSegmentHeader(next->file, next->header, true));
   std::vector<SegmentRef> replaced;
   MutexLock lock(places_mu_);

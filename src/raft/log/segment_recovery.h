@@ -17,9 +17,10 @@ class SegmentReplay {
   // `state` and `places` must be empty.
   SegmentReplay(LogState* state, EntryPlaces* places) : state_(state), places_(places) {}
 
-  // Replays one segment. `end` is its end position according to the next segment's header, or nullopt for the newest
-  // one, whose last write may be torn. Returns kCorruption with file and offset. If ended_early() is then true, a power
-  // failure may have taken an unsynced end, which is not damage unless a later segment proves that it was durable.
+  // Replays one segment. `end` is its end position according to the next segment's header, or
+  // nullopt for the newest one, whose last write may be torn. Returns kCorruption with file and
+  // offset. If ended_early() is then true, a power failure may have taken an unsynced end, which is
+  // not damage unless a later segment proves that it was durable.
   Status Add(const SegmentRef& segment, std::optional<uint64_t> end);
   // Drops compacted entries, and checks that nothing is missing. Call after the last Add.
   Status Finish();

@@ -16,13 +16,15 @@
 namespace kiwi::raft {
 namespace {
 
-// Time limits for one call of ApplyCommitted. A net loop has sockets to serve, and a worker has other deadlines.
+// Time limits for one call of ApplyCommitted. A net loop has sockets to serve, and a worker has
+// other deadlines.
 constexpr int64_t kLoopApplyNs = 1'000'000;
 constexpr int64_t kWorkerApplyNs = 20'000'000;
 constexpr uint64_t kRereadBytes = 4 << 20;
 constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 
-// Time limit for a run of entries. Reads no clock before the second entry, because most callers apply only one.
+// Time limit for a run of entries. Reads no clock before the second entry, because most callers
+// apply only one.
 class ApplyBudget {
  public:
   explicit ApplyBudget(int64_t ns) : ns_(static_cast<uint64_t>(ns)) {}
@@ -40,8 +42,8 @@ class ApplyBudget {
   uint64_t since_ = 0;
 };
 
-// Fails this node's own proposals in a skipped entry with kUnknown. Forwarded proposals are only released, because the
-// nodes that forwarded them answer their clients.
+// Fails this node's own proposals in a skipped entry with kUnknown. Forwarded proposals are only
+// released, because the nodes that forwarded them answer their clients.
 void AbandonProposals(const Committed& committed) {
   if (!committed.own) return;
   for (Proposal* const proposal : committed.own->proposals)
@@ -95,7 +97,8 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       if (entries_left) break;
       applying_.pop_front();
     }
-    // Reporting progress may make the core hand out more committed entries. Apply those on this thread too.
+    // Reporting progress may make the core hand out more committed entries. Apply those on this
+    // thread too.
     PendingActions actions = parts_.driver->OnApplied(tracker_.seen());
     if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
     mu_.Unlock();
@@ -116,7 +119,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   if (entry.index < next) return true;  // Covered by a snapshot.
   const bool was_allowed = may_apply();
   if (entry.index > tracker_.seen()) Track(entry);
-  // Use the verdict from before Track, so that a membership change that removes this node still counts as applied.
+  // Use the verdict from before Track, so that a membership change that removes this node still
+  // counts as applied.
   const bool allowed = entry.type == EntryType::kConfChange ? was_allowed : may_apply();
   if (!allowed || entry.index != next) [[unlikely]] {
     AbandonProposals(committed);
@@ -126,7 +130,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
       !ApplyCommands(committed, may_block)) {
     return false;
   }
-  // This entry skips a poison record. Request a checkpoint, or every restart would have to scan the log ahead for it.
+  // This entry skips a poison record. Request a checkpoint, or every restart would have to scan the
+  // log ahead for it.
   if (entry.index == tracker_.poison_skip_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
@@ -276,7 +281,8 @@ void ApplyScheduler::LookForDueWork() {
 
 void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
   (void)parts_.checkpoints->Request();
-  // A thread that holds the lock may be past its last CheckpointDue call, so a worker must check again.
+  // A thread that holds the lock may be past its last CheckpointDue call, so a worker must check
+  // again.
   if (may_block == MayBlock::kNo || !mu_.TryLock()) return parts_.schedule_worker();
   MaybeBeginCheckpoint(MayBlock::kYes);
   mu_.Unlock();
@@ -286,7 +292,8 @@ void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
 Status ApplyScheduler::WaitCheckpoint(const std::atomic<bool>& given_up) {
   const uint64_t number = parts_.checkpoints->Request();
   for (;;) {
-    // This may be the only worker, so it finishes a half-applied entry and begins the checkpoint itself.
+    // This may be the only worker, so it finishes a half-applied entry and begins the checkpoint
+    // itself.
     ApplyCommitted(MayBlock::kYes);
     if (const std::optional<Status> result = parts_.checkpoints->Await(number, given_up))
       return *result;

@@ -3,8 +3,8 @@
 // The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that
 // must not block applies only fast entries and leaves the others to a worker.
 //
-// While the PoisonTracker forbids applying, the scheduler skips commands. Once applying is allowed again, it rereads
-// them from the log.
+// While the PoisonTracker forbids applying, the scheduler skips commands. Once applying is allowed
+// again, it rereads them from the log.
 #pragma once
 
 #include <atomic>
@@ -46,7 +46,8 @@ class ApplyScheduler {
   ApplyScheduler(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
-  // Call after RaftDriver::Open, before any other method. Fails if the ApplyMark (poison_tracker.h) cannot be stored.
+  // Call after RaftDriver::Open, before any other method. Fails if the ApplyMark (poison_tracker.h)
+  // cannot be stored.
   Status Open() KIWI_EXCLUDES(mu_);
   // Applies committed entries for a bounded time, unless another thread is already applying.
   void ApplyCommitted(MayBlock may_block) KIWI_EXCLUDES(mu_);
@@ -61,7 +62,8 @@ class ApplyScheduler {
   // `given_up` is set or the node stops; the checkpoint itself continues.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
-  // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark must be written.
+  // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark
+  // must be written.
   void LookForDueWork() KIWI_EXCLUDES(mu_);
 
   const metrics::HistogramCell<metrics::CoarseBuckets>& apply_times() const { return apply_times_; }
@@ -79,19 +81,22 @@ class ApplyScheduler {
   bool MarkDue() const KIWI_REQUIRES(mu_);
   Status StoreMark() KIWI_REQUIRES(mu_);
   bool may_apply() const KIWI_REQUIRES(mu_) { return mark_stored_ && tracker_.may_apply(); }
-  // Returns true if the next entry to apply was skipped earlier, and so must be read from the log again.
+  // Returns true if the next entry to apply was skipped earlier, and so must be read from the log
+  // again.
   bool MustReread() const KIWI_REQUIRES(mu_);
   void Reread() KIWI_REQUIRES(mu_);
 
   const NodeOptions& options_;
   const Parts parts_;
-  // Set by a thread that wants entries applied. If another thread holds mu_, that thread checks this after unlocking.
+  // Set by a thread that wants entries applied. If another thread holds mu_, that thread checks
+  // this after unlocking.
   std::atomic<bool> apply_wanted_{false};
   metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Written only under mu_.
 
   Mutex mu_;
   std::deque<Committed> applying_ KIWI_GUARDED_BY(mu_);
-  // True if a net loop has stopped partway through applying_.front(), because it would have blocked.
+  // True if a net loop has stopped partway through applying_.front(), because it would have
+  // blocked.
   bool mid_entry_ KIWI_GUARDED_BY(mu_) = false;
   PoisonTracker tracker_ KIWI_GUARDED_BY(mu_);
   bool mark_stored_ KIWI_GUARDED_BY(mu_) = false;

@@ -14,7 +14,8 @@ namespace kiwi::raft {
 void CheckpointPacer::Update(uint64_t saved_bytes, uint64_t log_bytes) {
   saved_bytes_ = saved_bytes;
   log_bytes_ = log_bytes;
-  // If the previous checkpoint's compaction has shrunk the log meanwhile, measure growth from the smaller size.
+  // If the previous checkpoint's compaction has shrunk the log meanwhile, measure growth from the
+  // smaller size.
   log_bytes_begin_ = std::min(log_bytes_begin_, log_bytes);
 }
 
@@ -35,8 +36,8 @@ double CheckpointPacer::progress() const {
   return static_cast<double>(saved_bytes_) / static_cast<double>(state_bytes_);
 }
 
-// Returns how much the log may grow during this checkpoint. That growth stays in the log afterwards, so it is limited
-// to half of the capacity, which leaves room for the next checkpoint.
+// Returns how much the log may grow during this checkpoint. That growth stays in the log
+// afterwards, so it is limited to half of the capacity, which leaves room for the next checkpoint.
 double CheckpointPacer::headroom() const {
   const uint64_t free_bytes = log_bytes_max_ - std::min(log_bytes_begin_, log_bytes_max_);
   return static_cast<double>(std::min(free_bytes, log_bytes_max_ / 2));
@@ -48,7 +49,8 @@ namespace {
 
 // After a failed checkpoint, the next one waits this many times its duration.
 constexpr int64_t kBackoffFactor = 10;
-// The log's size limit is at least this many times the growth that makes a checkpoint due, whatever log_max_bytes says.
+// The log's size limit is at least this many times the growth that makes a checkpoint due, whatever
+// log_max_bytes says.
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
 
@@ -80,20 +82,21 @@ void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
   policy_ = policy;
   due_bytes_ = 0;
   UpdateThresholds();
-  // A lower limit may leave the log nearly full of entries that were kept for a peer. Only a checkpoint removes them.
+  // A lower limit may leave the log nearly full of entries that were kept for a peer. Only a
+  // checkpoint removes them.
   if (log_crowded()) requested_ = true;
 }
 
-// Computes the log growth that makes a checkpoint due, and the log's size limit. A checkpoint writes the whole state,
-// so the threshold grows with the state. It also varies with the node id, so that members checkpoint at different
-// times.
+// Computes the log growth that makes a checkpoint due, and the log's size limit. A checkpoint
+// writes the whole state, so the threshold grows with the state. It also varies with the node id,
+// so that members checkpoint at different times.
 void CheckpointScheduler::UpdateThresholds() {
   uint64_t due =
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
   due += due / 16 * (options_.core.id % 4);
-  // Include the previous threshold, so that the limit falls one checkpoint late. Otherwise a shrinking state could make
-  // the log full at once.
+  // Include the previous threshold, so that the limit falls one checkpoint late. Otherwise a
+  // shrinking state could make the log full at once.
   log_bytes_max_.store(
       std::max(policy_.log_max_bytes, kLogPerCheckpoint * std::max(due, due_bytes_)));
   due_bytes_ = due;
@@ -110,9 +113,11 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
   if (begun_ != done_) return false;
   const bool grown = LogHasGrown(growth);
   if (requested_) return true;
-  // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied since the last one.
+  // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied
+  // since the last one.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
-  // While the log has room, wait until a large value has arrived whole, or two checkpoints would write its first part.
+  // While the log has room, wait until a large value has arrived whole, or two checkpoints would
+  // write its first part.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&
          retry_ns_ == 0;  // After a failure, RetryFailed decides.
@@ -120,7 +125,8 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
 
 bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
   if (may_block == MayBlock::kNo) {
-    // Hold mu_ across BeginCheckpoint, which may decline, so that a concurrent Request returns the right number.
+    // Hold mu_ across BeginCheckpoint, which may decline, so that a concurrent Request returns the
+    // right number.
     MutexLock lock(mu_);
     if (!machine_->BeginCheckpoint(meta, may_block)) return false;
     Count();
@@ -207,7 +213,8 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
     pacer.Update(saved_bytes, log_bytes_.load());
     if (AllowLogBytes(pacer.LogBytesAllowed())) slowed_writes = true;
     MutexLock lock(mu_);
-    // Never pause while the log is crowded, because bulk proposals are then waiting for this checkpoint.
+    // Never pause while the log is crowded, because bulk proposals are then waiting for this
+    // checkpoint.
     return log_crowded() ? 0 : pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());
   });
   AllowLogBytes(kUnlimited);
@@ -218,7 +225,8 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
   return status;
 }
 
-// Sets the size up to which writers may fill the log. Wakes them and returns true if they had reached the old limit.
+// Sets the size up to which writers may fill the log. Wakes them and returns true if they had
+// reached the old limit.
 bool CheckpointScheduler::AllowLogBytes(uint64_t bytes) {
   const uint64_t previous = log_bytes_allowed_.exchange(bytes);
   if (log_bytes_.load() < previous) return false;

@@ -27,16 +27,17 @@ namespace kiwi::raft {
 // Balances a running checkpoint against the growth of the log, which cannot shrink until the
 // checkpoint is done.
 //
-// During a checkpoint the log may grow by a share of its capacity, the headroom. The checkpoint aims to finish before a
-// quarter of the headroom is used, and pauses only while it is ahead of this goal. Writers may use half of the headroom
-// at once, and the other half in proportion to the checkpoint's progress. So if the disk cannot keep up, they slow down
-// instead of stopping.
+// During a checkpoint the log may grow by a share of its capacity, the headroom. The checkpoint
+// aims to finish before a quarter of the headroom is used, and pauses only while it is ahead of
+// this goal. Writers may use half of the headroom at once, and the other half in proportion to the
+// checkpoint's progress. So if the disk cannot keep up, they slow down instead of stopping.
 //
 // Not thread-safe. Reads no clock.
 
 class CheckpointPacer {
  public:
-  // `state_bytes` estimates the checkpoint's size. The other arguments describe the moment at which it begins.
+  // `state_bytes` estimates the checkpoint's size. The other arguments describe the moment at which
+  // it begins.
   CheckpointPacer(uint64_t state_bytes, uint64_t log_bytes, uint64_t log_bytes_max, int64_t now_ns)
       : state_bytes_(state_bytes),
         log_bytes_max_(log_bytes_max),
@@ -109,8 +110,8 @@ class CheckpointScheduler {
   void SetPolicy(const CheckpointPolicy& policy) KIWI_EXCLUDES(mu_);
   // Makes a checkpoint due. Returns the number of the first checkpoint that begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
-  // Requests another checkpoint if the last one failed and its backoff has passed. Call periodically: a full log takes
-  // no writes, so no entry would trigger the retry.
+  // Requests another checkpoint if the last one failed and its backoff has passed. Call
+  // periodically: a full log takes no writes, so no entry would trigger the retry.
   void RetryFailed() KIWI_EXCLUDES(mu_);
   // Returns the result of checkpoint `number`, or nullopt after a brief wait. Returns kAborted
   // after Stop, or if `given_up` is set.
@@ -125,8 +126,8 @@ class CheckpointScheduler {
   bool disk_full() const { return disk_full_.load(); }
   // Returns true if the log must not grow until a checkpoint has shortened it.
   bool log_full() const { return log_bytes_.load() > log_bytes_max(); }
-  // Returns true if the log is over three quarters full. Pieces of large values (Proposal::bulk) then wait for a
-  // checkpoint, so that other writes can use the remaining space.
+  // Returns true if the log is over three quarters full. Pieces of large values (Proposal::bulk)
+  // then wait for a checkpoint, so that other writes can use the remaining space.
   bool log_crowded() const { return log_bytes_.load() > log_bytes_max() / 4 * 3; }
   // Returns how many bytes a leader may append until the running checkpoint makes more progress.
   uint64_t AppendBudget() const {
@@ -170,7 +171,8 @@ class CheckpointScheduler {
   uint64_t done_ KIWI_GUARDED_BY(mu_) = 0;  // Includes failed checkpoints.
   uint64_t succeeded_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Log growth that makes a checkpoint due.
-  // status_ is the result of the last checkpoint. index_ and unix_ms_ describe the last successful one.
+  // status_ is the result of the last checkpoint. index_ and unix_ms_ describe the last successful
+  // one.
   Status status_ KIWI_GUARDED_BY(mu_);
   LogIndex index_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t unix_ms_ KIWI_GUARDED_BY(mu_) = 0;

@@ -21,7 +21,8 @@ bool Campaigns(Role role) { return role == Role::kPreCandidate || role == Role::
 
 void ClusterMeter::OnSoftState(const SoftState& state, const Core& core, int64_t now_ns) {
   const bool won = state.role == Role::kLeader && last_.role != Role::kLeader;
-  // A sole voter elects itself at once, so it may become leader without having been seen as a candidate.
+  // A sole voter elects itself at once, so it may become leader without having been seen as a
+  // candidate.
   const bool begun = !Campaigns(last_.role) && (Campaigns(state.role) || won);
   stats_.elections_begun += begun ? 1 : 0;
   stats_.elections_won += won ? 1 : 0;
@@ -37,8 +38,8 @@ void ClusterMeter::OnSoftState(const SoftState& state, const Core& core, int64_t
   last_ = state;
 }
 
-// A leader fails long before a timeout reveals it, so this returns the time of its last message. If this node was the
-// leader, returns the last time at which a majority responded.
+// A leader fails long before a timeout reveals it, so this returns the time of its last message. If
+// this node was the leader, returns the last time at which a majority responded.
 int64_t ClusterMeter::LastLedNs(const Core& core, int64_t now_ns) {
   if (last_.leader != core.id()) return std::max(leader_since_ns_, peers_[last_.leader].led_ns);
   const uint64_t answered_ns = QuorumValue(core.membership(), [&](NodeId node) {

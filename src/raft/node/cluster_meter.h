@@ -64,7 +64,8 @@ class ClusterMeter {
   // Returns when the previous leader was last seen working.
   int64_t LastLedNs(const Core& core, int64_t now_ns);
   void OnAcknowledged(NodeId from, LogIndex index, int64_t now_ns);
-  // Returns the message's index in ClusterStats::sent and received, or 0 for a type that this build does not know.
+  // Returns the message's index in ClusterStats::sent and received, or 0 for a type that this build
+  // does not know.
   static size_t IndexOf(const Message& message) {
     const auto type = static_cast<size_t>(message.type);
     return type < kMessageTypes ? type : 0;

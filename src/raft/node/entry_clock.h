@@ -50,11 +50,13 @@ class EntryClock final : public Clock {
   // Returns the cluster's Unix time, which follows the leader's wall clock.
   int64_t UnixUs() { return WallUs() + applied().unix_offset_ms * 1000; }
 
-  // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it broadcasts its time.
+  // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it
+  // broadcasts its time.
   //
-  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift, goes back by at
-  // most half of the time since the last call, so it converges without a large jump. The unit is microseconds, because
-  // rounding to milliseconds would set the leader's own clock back by half a millisecond per call.
+  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift,
+  // goes back by at most half of the time since the last call, so it converges without a large
+  // jump. The unit is microseconds, because rounding to milliseconds would set the leader's own
+  // clock back by half a millisecond per call.
   void Heard(int64_t leader_us) KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     const int64_t now_us = MonotonicUs();
@@ -66,8 +68,8 @@ class EntryClock final : public Clock {
                    std::memory_order_release);
   }
 
-  // Prepares Stamp to continue from the applied time. Call once this node leads and has applied all entries of earlier
-  // terms. Must not run concurrently with Stamp.
+  // Prepares Stamp to continue from the applied time. Call once this node leads and has applied all
+  // entries of earlier terms. Must not run concurrently with Stamp.
   void BeginLeading() KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     heard_at_us_ = MonotonicUs();
@@ -96,8 +98,8 @@ class EntryClock final : public Clock {
     }
     unix_offset_ms_.store(stamp.unix_offset_ms, std::memory_order_relaxed);
   }
-  // Returns the time of the applied entries. A read must call this while it holds the locks of its keys, so that
-  // the time is not older than the data that it sees.
+  // Returns the time of the applied entries. A read must call this while it holds the locks of its
+  // keys, so that the time is not older than the data that it sees.
   EntryTime applied() const {
     return {.now_ms = applied_ms_.load(std::memory_order_acquire),
             .unix_offset_ms = unix_offset_ms_.load(std::memory_order_relaxed)};
@@ -105,13 +107,14 @@ class EntryClock final : public Clock {
 
  private:
   static constexpr int64_t kUnknown = std::numeric_limits<int64_t>::min();
-  // The offset to Unix time ignores changes up to this size, which occur even between synchronised clocks. If it
-  // followed every small change, EXPIRETIME would not return the value that was passed to EXPIREAT.
+  // The offset to Unix time ignores changes up to this size, which occur even between synchronised
+  // clocks. If it followed every small change, EXPIRETIME would not return the value that was
+  // passed to EXPIREAT.
   static constexpr int64_t kOffsetSlackMs = 100;
 
   int64_t MonotonicUs() { return clock_->MonotonicNs() / 1000; }
-  // Returns Unix time minus the replicated clock, or `known` if that is within kOffsetSlackMs of it. `now_ms` must be a
-  // recent result of WallMs().
+  // Returns Unix time minus the replicated clock, or `known` if that is within kOffsetSlackMs of
+  // it. `now_ms` must be a recent result of WallMs().
   int64_t MeasureUnixOffset(int64_t now_ms, int64_t known) {
     if (std::abs(clock_->WallMs() - now_ms - known) <= kOffsetSlackMs) return known;
     // Measure again: the thread may have been interrupted between reading the two clocks.
@@ -120,7 +123,8 @@ class EntryClock final : public Clock {
   }
 
   Clock* const clock_;
-  // The replicated clock minus the monotonic clock. kUnknown until the node leads or hears from a leader.
+  // The replicated clock minus the monotonic clock. kUnknown until the node leads or hears from a
+  // leader.
   std::atomic<int64_t> base_us_{kUnknown};
   Mutex heard_mu_;
   int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // monotonic

@@ -55,8 +55,8 @@ struct Envelope {
 };
 
 void AppendEnvelope(const Envelope& envelope, std::string* out);
-// Decodes the envelope, and advances `in` to the first record. Returns kSerialization if this build does not know the
-// version, or the envelope is truncated.
+// Decodes the envelope, and advances `in` to the first record. Returns kSerialization if this build
+// does not know the version, or the envelope is truncated.
 Status ReadEnvelope(std::string_view* in, Envelope* envelope);
 // Returns true if a request in the entry is traced. Reads only one byte.
 inline bool IsTraced(const Entry& entry) {
@@ -107,7 +107,8 @@ struct Guard {
 
 // Appends a guard, which must be the first record of a proposal.
 void AppendGuard(const Guard& guard, std::string* out);
-// Sets the length in the kGuard record at the start of `records`, so that it covers all records after it.
+// Sets the length in the kGuard record at the start of `records`, so that it covers all records
+// after it.
 void SealGuard(std::string* records);
 
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out);
@@ -129,8 +130,9 @@ struct RecordPosition {
   friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
 };
 
-// Returns the payload of an entry that makes all nodes skip the record at `position` (poison_tracker.h). The entry has
-// no timestamp, because the leader has not applied the preceding entries.
+// Returns the payload of an entry that makes all nodes skip the record at `position`
+// (poison_tracker.h). The entry has no timestamp, because the leader has not applied the preceding
+// entries.
 Payload MakePoisonSkip(RecordPosition position);
 // Returns the poison record that `entry` tells all nodes to skip, or nullopt for any other entry.
 std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry);

@@ -37,8 +37,8 @@ void LogApplied(const Envelope& envelope, LogIndex index, NodeId self) {
 
 namespace {
 
-// Derives the id of the leader's span from the request and the entry's position. The position is needed because a
-// request may be in several entries, for example after a leader change.
+// Derives the id of the leader's span from the request and the entry's position. The position is
+// needed because a request may be in several entries, for example after a leader change.
 uint64_t LeaderSpanId(const SpanContext& request, const Entry& entry) {
   const uint64_t seed = Random(request.span ^ entry.term).Next();
   return std::max<uint64_t>(Random(seed ^ entry.index).Next(), 1);

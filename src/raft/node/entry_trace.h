@@ -22,8 +22,8 @@ namespace kiwi::raft {
 
 // Logs `what` happened to the entry, once for each of its traced requests.
 void LogTraced(const Entry& entry, std::string_view what);
-// Write trace lines around an entry's apply. The client's node logs only the start, because it may send the reply
-// before the end. The other nodes log only the end.
+// Write trace lines around an entry's apply. The client's node logs only the start, because it may
+// send the reply before the end. The other nodes log only the end.
 void LogApplying(const Envelope& envelope, LogIndex index, NodeId self);
 void LogApplied(const Envelope& envelope, LogIndex index, NodeId self);
 

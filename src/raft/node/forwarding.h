@@ -26,8 +26,8 @@ class StateMachine;
 class ForwardedProposals {
  public:
   virtual ~ForwardedProposals() = default;
-  // Returns the proposal that a kOrigin record of this node names, which the caller must now apply. Returns null if
-  // nobody waits for it any more.
+  // Returns the proposal that a kOrigin record of this node names, which the caller must now apply.
+  // Returns null if nobody waits for it any more.
   virtual Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) = 0;
 };
 
@@ -42,8 +42,8 @@ struct ForwardAnswer {
   std::vector<Refusal> refusals;
   bool incomplete = false;  // The leader may have refused further proposals.
 };
-// Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is addressed to another
-// run id, that is, to an earlier process of this node.
+// Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is
+// addressed to another run id, that is, to an earlier process of this node.
 ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id);
 
 // A follower's proposal on the leader. Release and Failed delete it.
@@ -54,18 +54,21 @@ class RemoteProposal final : public Proposal {
   // Checks one record, like StateMachine::CheckForwarded.
   using Check = std::function<Status(const RecordReader& record)>;
 
-  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their validity(). Returns
-  // kCorruption if the message is malformed; the caller then replies with RefusalOf(message).
+  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their
+  // validity(). Returns kCorruption if the message is malformed; the caller then replies with
+  // RefusalOf(message).
   static Result<std::vector<RemoteProposal*>> Decode(
       NodeId from, const std::shared_ptr<const std::string>& message, const Answer& answer,
       const Check& check = {});
-  // Returns an answer that refuses, as kUnreadable, the proposals that can still be recognised in a malformed message.
+  // Returns an answer that refuses, as kUnreadable, the proposals that can still be recognised in a
+  // malformed message.
   static std::string RefusalOf(std::string_view message);
   ~RemoteProposal() override;
 
   const Origin& origin() const { return origin_; }
   const Status& validity() const { return validity_; }
-  // Reserves the memory that the proposal needs until it is destroyed. Returns false if there is not enough.
+  // Reserves the memory that the proposal needs until it is destroyed. Returns false if there is
+  // not enough.
   bool ReserveMemory(StateMachine* machine);
 
   std::string_view records() const override { return records_; }
@@ -77,8 +80,8 @@ class RemoteProposal final : public Proposal {
   bool WantsRetry() const override { return false; }
   EntryTrace trace() const override { return {.node = origin_.node, .id = trace_}; }
   void Release() override;
-  // Deletes the proposal and sends a refusal. For kUnknown it sends none: the forwarding node learns the outcome from
-  // the log.
+  // Deletes the proposal and sends a refusal. For kUnknown it sends none: the forwarding node
+  // learns the outcome from the log.
   void Failed(ProposalError error) override;
 
  private:

@@ -16,9 +16,9 @@ namespace kiwi::raft {
 
 // Detects that a leader's disk hangs, or is far slower than its peers'.
 //
-// Peers can commit an entry without the leader's own copy. The detector watches one entry at a time, and compares the
-// time until its commit with the time until the leader has persisted it. If all disks are slow, the two times are
-// close, and the detector reports nothing.
+// Peers can commit an entry without the leader's own copy. The detector watches one entry at a
+// time, and compares the time until its commit with the time until the leader has persisted it. If
+// all disks are slow, the two times are close, and the detector reports nothing.
 //
 // A pure state machine; not thread-safe. Times are monotonic nanoseconds.
 class SlowDiskDetector {
@@ -31,11 +31,12 @@ class SlowDiskDetector {
   };
   enum class Verdict : uint8_t { kHealthy, kSlow, kHung };
 
-  // The leader's disk lags once persisting an entry has taken at least kLagNsMin, and kLagFactor times as long as the
-  // peers took to commit it.
+  // The leader's disk lags once persisting an entry has taken at least kLagNsMin, and kLagFactor
+  // times as long as the peers took to commit it.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
-  // The verdict is kSlow once the accumulated lag reaches this, and kHung if a single entry has also waited this long.
+  // The verdict is kSlow once the accumulated lag reaches this, and kHung if a single entry has
+  // also waited this long.
   static constexpr int64_t kToleranceNs = 1'000'000'000;
 
   // Call on each tick while the node leads.
@@ -65,8 +66,8 @@ class Handover {
   // If this node leads, transfers the leadership and waits up to `timeout_ms` for that.
   // Thread-safe.
   void StepDown(int64_t timeout_ms);
-  // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk counts only as slow,
-  // because the peers' disks may be just as full. Tick thread only.
+  // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk
+  // counts only as slow, because the peers' disks may be just as full. Tick thread only.
   void Tick(bool short_of_space);
 
  private:

@@ -7,12 +7,15 @@
 namespace kiwi::raft {
 namespace {
 
-// Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs smaller ones itself.
+// Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs
+// smaller ones itself.
 constexpr uint64_t kLongRead = 2 << 20;
-// Limit of queued reads. Each follower and the applier need at most one. A caller retries if the queue is full.
+// Limit of queued reads. Each follower and the applier need at most one. A caller retries if the
+// queue is full.
 constexpr size_t kWantedMax = 16;
 
-// Turns the log's own kBusy into kIo. The core would take kBusy as a promise that OnEntriesFetched will follow.
+// Turns the log's own kBusy into kIo. The core would take kBusy as a promise that OnEntriesFetched
+// will follow.
 Result<std::vector<Entry>> BusyIsIo(Result<std::vector<Entry>> entries) {
   if (entries.status().code() != StatusCode::kBusy) return entries;
   return Status(StatusCode::kIo, std::string(entries.status().message()));
@@ -51,11 +54,12 @@ Result<std::vector<Entry>> LogFetcher::ReadLog(const Read& read) const {
   return BusyIsIo(log_->Entries(read.lo, read.hi, read.max_bytes));
 }
 
-// Returns the result of the background read if it serves `read`, or else nullopt. The log may have changed meanwhile,
-// so this returns only entries whose index and term still match it.
+// Returns the result of the background read if it serves `read`, or else nullopt. The log may have
+// changed meanwhile, so this returns only entries whose index and term still match it.
 std::optional<Result<std::vector<Entry>>> LogFetcher::TakeFetched(const Read& read) const {
   if (fetched_from_ != read.lo) return std::nullopt;
-  // kUnavailable means that the log was truncated after the read was requested, so the result is outdated.
+  // kUnavailable means that the log was truncated after the read was requested, so the result is
+  // outdated.
   if (fetch_status_.code() == StatusCode::kUnavailable) return std::nullopt;
   if (!fetch_status_.ok()) return Result<std::vector<Entry>>(fetch_status_);
   std::vector<Entry> entries;

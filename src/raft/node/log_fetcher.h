@@ -22,14 +22,17 @@ class LogFetcher final : public LogReader {
   // The log must outlive the fetcher.
   explicit LogFetcher(const Storage* log) : log_(log) {}
 
-  // Starts the fetcher's thread. From now on Entries returns kBusy for a long read; the thread performs that read and
-  // then calls `fetched`. The entries are kept only during that call, so the core must request them again within it.
+  // Starts the fetcher's thread. From now on Entries returns kBusy for a long read; the thread
+  // performs that read and then calls `fetched`. The entries are kept only during that call, so the
+  // core must request them again within it.
   Status Start(std::function<void()> fetched);
-  // Stops the fetcher's thread. Afterwards `fetched` is not called, and long reads block their caller.
+  // Stops the fetcher's thread. Afterwards `fetched` is not called, and long reads block their
+  // caller.
   void Stop();
 
   // --- LogReader, for any thread ---
-  // kBusy from Entries always means that `fetched` will be called, so a kBusy of the underlying log becomes kIo.
+  // kBusy from Entries always means that `fetched` will be called, so a kBusy of the underlying log
+  // becomes kIo.
   Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const override
       KIWI_EXCLUDES(mu_);
   Result<InitialState> GetInitialState() const override { return log_->GetInitialState(); }
@@ -58,7 +61,8 @@ class LogFetcher final : public LogReader {
 
   mutable Mutex mu_;
   mutable std::deque<Read> wanted_ KIWI_GUARDED_BY(mu_);
-  // The result of the last background read: first index, status and entries. Kept only while fetched_ runs.
+  // The result of the last background read: first index, status and entries. Kept only while
+  // fetched_ runs.
   mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0: none
   mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
   mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);

@@ -12,7 +12,8 @@
 namespace kiwi::raft {
 namespace {
 
-// A net loop that writes the log returns to its sockets after this many writes, even if more proposals are queued.
+// A net loop that writes the log returns to its sockets after this many writes, even if more
+// proposals are queued.
 constexpr int kWritesByProposer = 4;
 // Interval of the log thread's periodic duties, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
@@ -24,7 +25,8 @@ constexpr int64_t kRepairWaitNs = 3'000'000'000;
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
-// Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still in tests.
+// Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still
+// in tests.
 int64_t NsSince(uint64_t ticks) { return static_cast<int64_t>(Ticks::ToNs(ticks, Ticks::Now())); }
 
 }  // namespace
@@ -39,7 +41,8 @@ void LogPersister::Stop() {
   if (!thread_.joinable()) return;
   parts_.writer->Wake();
   thread_.join();
-  // Write the remaining work. The last Acquire is never released, so that no other thread can write after Stop.
+  // Write the remaining work. The last Acquire is never released, so that no other thread can write
+  // after Stop.
   while (!has_failed_work_.load()) {
     if (!parts_.writer->Acquire()) {
       std::this_thread::sleep_for(kPollInterval);
@@ -54,7 +57,8 @@ void LogPersister::Stop() {
 void LogPersister::Kick(MayBlock may_block) {
   if (!parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
   if (parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) return Wake();
-  // If another thread owns the log, leave the proposals to it: it checks the queue again after releasing the log.
+  // If another thread owns the log, leave the proposals to it: it checks the queue again after
+  // releasing the log.
   if (!parts_.writer->Acquire()) return;
   Drive(Owner::kProposer);
   parts_.applier->ApplyCommitted(may_block);
@@ -215,9 +219,9 @@ LogIndex LogPersister::ArchiverHold() const {
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
 }
 
-// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the log is too large to
-// keep entries for them. Entries are kept because they are cheaper to send than a snapshot, and because a gap in the
-// archive loses data.
+// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the
+// log is too large to keep entries for them. Entries are kept because they are cheaper to send than
+// a snapshot, and because a gap in the archive loses data.
 LogIndex LogPersister::LastUnwantedIndex() const {
   if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
   LogIndex last = ArchiverHold();
@@ -245,7 +249,8 @@ void LogPersister::Compact() {
   Status status = log.CreateSnapshot(meta);
   LogIndex to = meta.index;
   if (status.code() == StatusCode::kSnapshotOutOfDate) {
-    // The log knows this checkpoint already. Compact anyway: peers may no longer need the entries kept for them.
+    // The log knows this checkpoint already. Compact anyway: peers may no longer need the entries
+    // kept for them.
     const Result<SnapshotMeta> last = log.GetSnapshot();
     status = last.status();
     if (last.ok()) to = last->index;
@@ -290,12 +295,13 @@ Status LogPersister::RepairLog(FunctionRef<Status()> repair) {
   return {StatusCode::kBusy, "the Raft log has not resumed"};
 }
 
-// Tries to make a failed log writable, and repeats the failed write in new files. It never just retries the failed
-// sync, which could succeed without having stored the data.
+// Tries to make a failed log writable, and repeats the failed write in new files. It never just
+// retries the failed sync, which could succeed without having stored the data.
 void LogPersister::Recover() {
   RaftDriver& driver = *parts_.driver;
   LogWriter& writer = *parts_.writer;
-  // Pause between attempts, because each one reads the whole log. Only a shutdown ends the pause early.
+  // Pause between attempts, because each one reads the whole log. Only a shutdown ends the pause
+  // early.
   const uint64_t begin = Ticks::Now();
   for (const int64_t pause_ns = options_.storage_retry_ms * 1'000'000;
        !driver.stopping() && NsSince(begin) < pause_ns;) {

@@ -1,8 +1,9 @@
 // Persists the driver's log work, compacts the log after checkpoints, and recovers it from disk
 // errors.
 //
-// One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread owns it for a few
-// writes. Otherwise the log thread writes. The log thread also runs the periodic syncs and the recovery.
+// One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread
+// owns it for a few writes. Otherwise the log thread writes. The log thread also runs the periodic
+// syncs and the recovery.
 #pragma once
 
 #include <algorithm>
@@ -37,8 +38,8 @@ namespace kiwi::raft {
 // log's owner calls the other methods.
 class GroupCommitDelay {
  public:
-  // Begins a wait after a sync that has answered `answered` proposals, while `waiting` others are queued. Returns
-  // false if the log thread should not wait.
+  // Begins a wait after a sync that has answered `answered` proposals, while `waiting` others are
+  // queued. Returns false if the log thread should not wait.
   bool Begin(size_t answered, size_t waiting) {
     if (answered == 0 || answered + waiting < 2) return false;
     if (waits_to_skip_ > 0) {
@@ -53,8 +54,8 @@ class GroupCommitDelay {
     const size_t wanted = wanted_.load();
     return wanted != 0 && waiting >= wanted;
   }
-  // Ends the wait with `waiting` proposals queued. If too few have arrived, Begin skips the next waits, and twice as
-  // many after each further miss.
+  // Ends the wait with `waiting` proposals queued. If too few have arrived, Begin skips the next
+  // waits, and twice as many after each further miss.
   void End(size_t waiting) {
     const bool succeeded = 8 * waiting >= 7 * wanted_.exchange(0);
     misses_in_a_row_ = succeeded ? 0 : std::min(misses_in_a_row_ + 1, kMissesCounted);
@@ -96,39 +97,42 @@ class LogPersister {
   // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
   void Stop();
 
-  // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes the log thread. Call
-  // once after queuing a group of proposals.
+  // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes
+  // the log thread. Call once after queuing a group of proposals.
   void Kick(MayBlock may_block);
-  // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does not write them.
+  // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does
+  // not write them.
   void Wake();
-  // Writes all pending work on this thread, unless another thread owns the log. The caller must apply the entries that
-  // this commits.
+  // Writes all pending work on this thread, unless another thread owns the log. The caller must
+  // apply the entries that this commits.
   void Flush();
 
-  // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early if the node stops or
-  // the log has failed, because a checkpoint is then the only way to save the data.
+  // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early
+  // if the node stops or the log has failed, because a checkpoint is then the only way to save the
+  // data.
   void AwaitSynced(LogIndex index);
   // Compacts the log up to a checkpoint that has become durable. An error fails the checkpoint.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
 
-  // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half of its size limit. 0
-  // means that there is no archiver.
+  // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half
+  // of its size limit. 0 means that there is no archiver.
   void SetArchived(LogIndex index) { archived_.store(index); }
   LogIndex archived() const { return archived_.load(); }
-  // Returns the index after which the archiver needs entries, or kNoLimit if there is no archiver or its next entry is
-  // already compacted.
+  // Returns the index after which the archiver needs entries, or kNoLimit if there is no archiver
+  // or its next entry is already compacted.
   LogIndex ArchiverHold() const;
 
-  // Takes ownership of the log, and runs `repair` on this thread. Afterwards waits until a failed log accepts writes
-  // again. Returns the error of `repair`, or kBusy if either wait takes more than a few seconds.
+  // Takes ownership of the log, and runs `repair` on this thread. Afterwards waits until a failed
+  // log accepts writes again. Returns the error of `repair`, or kBusy if either wait takes more
+  // than a few seconds.
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
   enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
 
   void Run();
-  // Writes until no work is left, or until the limit for this kind of `owner` is reached. The caller must own the log.
-  // Releases the log afterwards, unless a write has failed.
+  // Writes until no work is left, or until the limit for this kind of `owner` is reached. The
+  // caller must own the log. Releases the log afterwards, unless a write has failed.
   void Drive(Owner owner);
   bool HasWork() const;
   // Returns false if the write has failed.
@@ -146,7 +150,8 @@ class LogPersister {
   GroupCommitDelay group_commit_delay_;
   std::thread thread_;
 
-  // The write that has failed. Nobody can acquire the log until the log thread has repeated this write.
+  // The write that has failed. Nobody can acquire the log until the log thread has repeated this
+  // write.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
   std::atomic<bool> repair_waits_{false};  // Makes other owners release the log for RepairLog.

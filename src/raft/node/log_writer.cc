@@ -27,7 +27,8 @@ void LogWorkBuilder::Add(Ready* ready, const std::shared_ptr<SnapshotStage>& sta
     // The entry may replace entries that an earlier Ready has added to this write.
     while (!next_.entries.empty() && next_.entries.back().index >= entry.index)
       next_.entries.pop_back();
-    // Sync membership changes in every mode: a node that lost one in a crash could think it is alone and elect itself.
+    // Sync membership changes in every mode: a node that lost one in a crash could think it is
+    // alone and elect itself.
     next_.must_sync |= entry.type == EntryType::kConfChange;
     next_.entries.push_back(std::move(entry));
   }

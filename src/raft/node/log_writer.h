@@ -61,15 +61,18 @@ class LogWorkBuilder {
   // Call once with the hard state stored in the log.
   void Open(const HardState& stored) { written_ = stored; }
 
-  // Moves the parts of `ready` that concern the log into the next write. `stage` holds the data of its snapshot, if any.
+  // Moves the parts of `ready` that concern the log into the next write. `stage` holds the data of
+  // its snapshot, if any.
   void Add(Ready* ready, const std::shared_ptr<SnapshotStage>& stage);
   void AddMembership(const Membership& membership);
-  // Returns true if everything that was added is durable already, so that TakeMessages need not wait.
+  // Returns true if everything that was added is durable already, so that TakeMessages need not
+  // wait.
   bool all_durable() const { return !writing_ && !next_.persists(); }
   std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
 
   const LogWork& next() const { return next_; }
-  // Removes and returns the next write. Unless it is empty, all_durable() stays false until OnPersisted.
+  // Removes and returns the next write. Unless it is empty, all_durable() stays false until
+  // OnPersisted.
   LogWork Take();
   void OnPersisted() { writing_ = false; }
 
@@ -80,8 +83,8 @@ class LogWorkBuilder {
   std::optional<HardState> unwritten_;
 };
 
-// Decides which thread syncs the log. Syncing on the proposing thread saves two thread handoffs but stalls a net loop,
-// so it pays only while syncs are fast. Decision 012 has the measurements.
+// Decides which thread syncs the log. Syncing on the proposing thread saves two thread handoffs but
+// stalls a net loop, so it pays only while syncs are fast. Decision 012 has the measurements.
 //
 // Only the log's owner calls Note and average_sync_ns. Any thread may call Inline.
 class SyncPolicy {
@@ -94,7 +97,8 @@ class SyncPolicy {
   int64_t average_sync_ns() const { return average_sync_ns_; }
 
   void Note(int64_t ns) {
-    // A very slow sync replaces the average, which then falls slowly. So a stalling disk delays a net loop only once.
+    // A very slow sync replaces the average, which then falls slowly. So a stalling disk delays a
+    // net loop only once.
     const bool stalled = ns > kStall * quick_ns_;
     average_sync_ns_ = average_sync_ns_ == kUnknown || stalled
                            ? ns
@@ -123,7 +127,8 @@ class SyncedMark {
     return synced_;
   }
 
-  // Stops counting the entries from `first` on as written or durable. Call before a write that may replace them.
+  // Stops counting the entries from `first` on as written or durable. Call before a write that may
+  // replace them.
   void Replacing(LogIndex first) {
     MutexLock lock(mu_);
     for (LogIndex* mark : {&last_, &covered_, &synced_}) *mark = std::min(*mark, first - 1);
@@ -162,8 +167,8 @@ class LogWriter {
 
   // --- Ownership and wake-ups, for any thread ---
   bool Acquire() { return !owned_.exchange(true); }
-  // Gives up the log. The caller must then check for new work, because a thread whose Acquire failed relies on the
-  // owner.
+  // Gives up the log. The caller must then check for new work, because a thread whose Acquire
+  // failed relies on the owner.
   void Release() { owned_.store(false); }
   bool owned() const { return owned_.load(); }
   // Wakes the log thread, or keeps it from sleeping next time.

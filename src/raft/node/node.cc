@@ -78,16 +78,17 @@ Status Node::Start() {
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// On a sole voter, waits until the node leads and has applied its log. Returns early if there are other voters, or if
-// the node needs an operator. On a full disk, returns once reads can be served; the node leads when there is space
-// again.
+// On a sole voter, waits until the node leads and has applied its log. Returns early if there are
+// other voters, or if the node needs an operator. On a full disk, returns once reads can be served;
+// the node leads when there is space again.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
     driver_.Inspect([&](const Core& core, const Membership&) {
-      // A node that is recovering lost entries may only seem to be alone: its snapshot may predate the other voters.
+      // A node that is recovering lost entries may only seem to be alone: its snapshot may predate
+      // the other voters.
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
@@ -128,7 +129,8 @@ void Node::Stop() {
   checkpoints_.Stop();
   persister_.Stop();
 
-  // From now on the core reads entries itself, so that this thread can apply all that are committed.
+  // From now on the core reads entries itself, so that this thread can apply all that are
+  // committed.
   fetcher_.Stop();
   driver_.Update([](Core& core) { core.OnEntriesFetched(); });
   applier_.ApplyAll();

@@ -1,4 +1,5 @@
-// Runs the Raft core on real threads. Node only wires these parts together, and starts and stops them:
+// Runs the Raft core on real threads. Node only wires these parts together, and starts and stops
+// them:
 //
 //   RaftDriver        owns the core, passes it ticks and messages, and distributes its Readys
 //   Proposer          batches or forwards proposals, and settles them with the ProposalTracker
@@ -9,7 +10,8 @@
 //   PoisonResolver    gets the cluster past a record that no node can apply
 //   Handover          passes the leadership on
 //
-// The tick thread and the transport's thread never wait for the disk, so a stalled disk delays no heartbeats.
+// The tick thread and the transport's thread never wait for the disk, so a stalled disk delays no
+// heartbeats.
 #pragma once
 
 #include <atomic>
@@ -92,9 +94,10 @@ class Node {
   // Call before Start, unless the node has no cluster. `peers` must outlive the node's threads.
   void SetPeers(Peers* peers);
 
-  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole log before this
-  // returns, unless a poison record stops it. The election waits for an election timeout if another node may hold a
-  // lease. Returns kConfig if the log names other members but SetPeers was not called.
+  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole
+  // log before this returns, unless a poison record stops it. The election waits for an election
+  // timeout if another node may hold a lease. Returns kConfig if the log names other members but
+  // SetPeers was not called.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   void Stop();
@@ -119,8 +122,9 @@ class Node {
   // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }
   void AwaitRead(ReadWaiter* waiter) { driver_.AwaitRead(waiter); }
-  // Returns true if this node has applied all writes that were acknowledged more than `staleness_ns` ago. May send a
-  // ReadIndex request in the background, so that later calls can return true as well.
+  // Returns true if this node has applied all writes that were acknowledged more than
+  // `staleness_ns` ago. May send a ReadIndex request in the background, so that later calls can
+  // return true as well.
   bool FreshWithin(int64_t staleness_ns);
   void SetReadMode(ReadMode mode) { reads_.SetMode(mode); }
   EntryTime ReadTime() const { return entry_clock_.applied(); }
@@ -141,8 +145,8 @@ class Node {
   std::optional<Member> FindMember(NodeId id) const;
   NodeStatus GetStatus() const;
   ClusterStats GetStats() const;
-  // Adds the node's INFO fields and metrics. Until the first checkpoint, rdb_last_save_time is `started_unix_ms`, as in
-  // Redis.
+  // Adds the node's INFO fields and metrics. Until the first checkpoint, rdb_last_save_time is
+  // `started_unix_ms`, as in Redis.
   void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---

@@ -19,9 +19,11 @@ enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
 // by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
 
-// When checkpoints are written, and how fast. Changed at run time by CheckpointScheduler::SetPolicy.
+// When checkpoints are written, and how fast. Changed at run time by
+// CheckpointScheduler::SetPolicy.
 struct CheckpointPolicy {
-  // A checkpoint is due once the log has grown by this many bytes and by this share of the state's size.
+  // A checkpoint is due once the log has grown by this many bytes and by this share of the state's
+  // size.
   uint64_t growth_bytes = 48ULL << 20;
   uint64_t growth_percent = 100;
   uint64_t entries = 0;  // Also due after this many entries; 0: never.
@@ -39,13 +41,14 @@ struct NodeOptions {
   CheckpointPolicy checkpoints;
   int64_t storage_retry_ms = 200;      // retry interval of a failed log
   int64_t checkpoint_retry_ms = 1000;  // minimum pause after a failed checkpoint
-  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff to the log thread
-  // costs more (SyncPolicy). 0: the log thread always syncs.
+  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff
+  // to the log thread costs more (SyncPolicy). 0: the log thread always syncs.
   int64_t inline_sync_us = 300;
   EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
-  // Reads and writes wait this long for a leader. A write whose leader was lost waits twice as long for its outcome.
+  // Reads and writes wait this long for a leader. A write whose leader was lost waits twice as long
+  // for its outcome.
   int64_t leader_wait_ms = 1500;
   size_t forward_window_bytes = 32 << 20;      // limit on forwarded writes in flight
   uint64_t disk_id = 0;                        // the log's InitialState::disk_id
@@ -54,7 +57,8 @@ struct NodeOptions {
   int64_t tick_ns() const { return core.tick_ms * 1'000'000; }
   int64_t leader_wait_ns() const { return leader_wait_ms * 1'000'000; }
   int64_t outcome_wait_ns() const { return 2 * leader_wait_ns(); }
-  // Returns how long a node must be without a leader to count as isolated. A shorter gap may be a normal election.
+  // Returns how long a node must be without a leader to count as isolated. A shorter gap may be a
+  // normal election.
   int64_t isolated_after_ns() const {
     return std::max(outcome_wait_ns(), 2 * tick_ns() * core.election_ticks_end());
   }

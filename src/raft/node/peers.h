@@ -22,19 +22,22 @@ class Peers {
   // Sends proposals to the leader (forwarding.h), in order. An error means that they were not sent.
   // On success they arrive, or Proposer::OnLinkDown is called.
   virtual Status Forward(NodeId leader, std::string proposals) = 0;
-  // Sends refusals to the node that forwarded the proposals. They are lost if the connection breaks.
+  // Sends refusals to the node that forwarded the proposals. They are lost if the connection
+  // breaks.
   virtual void AnswerForward(NodeId origin, std::string answer) = 0;
-  // Sets the nodes to stay connected to. Called at start, and whenever a new membership is durable. Removed nodes must
-  // stay connected until then, because after a restart this node could still need their votes.
+  // Sets the nodes to stay connected to. Called at start, and whenever a new membership is durable.
+  // Removed nodes must stay connected until then, because after a restart this node could still
+  // need their votes.
   virtual void MembersChanged(const Membership& membership) = 0;
   // Sends the leader's reading of the replicated clock (entry_clock.h) to all members.
   virtual void BroadcastTime(int64_t /*leader_us*/) {}
-  // Asks a member how much of its log is durable. The answer goes to ReplicaProgress::OnSyncedReply.
+  // Asks a member how much of its log is durable. The answer goes to
+  // ReplicaProgress::OnSyncedReply.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
   // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.
   virtual void SendPoisonReport(NodeId /*peer*/, const std::string& /*report*/) {}
-  // Returns the index after which the receiver of a snapshot will need entries, or kNoLimit if no snapshot is
-  // being sent.
+  // Returns the index after which the receiver of a snapshot will need entries, or kNoLimit if no
+  // snapshot is being sent.
   virtual LogIndex WantedLogEnd() const { return kNoLimit; }
   virtual void LeaderChanged(bool /*leading*/) {}
 };

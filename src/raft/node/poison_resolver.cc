@@ -14,8 +14,8 @@ constexpr int64_t kReportIntervalNs = 50'000'000;
 constexpr int64_t kReportLifeNs = 2'000'000'000;
 constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
-// Returns true if this node leads, and has applied or skipped every entry of its log. It has then committed an entry of
-// its term, knows all memberships, and has no skip entry pending.
+// Returns true if this node leads, and has applied or skipped every entry of its log. It has then
+// committed an entry of its term, knows all memberships, and has no skip entry pending.
 bool LeadsAndHasSeenAll(const Core& core) {
   return core.role() == Role::kLeader && core.applied_index() == core.last_index();
 }
@@ -73,8 +73,8 @@ void PoisonResolver::Resolve(Core& core) {
   const std::map<NodeId, PoisonReport> reports = FreshReports();
   const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), reports);
   const auto leader = reports.find(core.leader());
-  // A node that has asked for a snapshot receives no further entries. Count it as having seen them all, or it would
-  // withdraw the request when the leader advances.
+  // A node that has asked for a snapshot receives no further entries. Count it as having seen them
+  // all, or it would withdraw the request when the leader advances.
   const LogIndex seen = needs_snapshot_ ? kNoLimit : core.applied_index();
   needs_snapshot_ = leader != reports.end() && NeedsSnapshot(*hold_, seen, leader->second);
   if (std::exchange(obstacle_, verdict.obstacle) != obstacle_ && !obstacle_.empty()) {
@@ -82,8 +82,8 @@ void PoisonResolver::Resolve(Core& core) {
              obstacle_);
   }
   waits_ = LeadsAndHasSeenAll(core) && !verdict.obstacle.empty();
-  // Hand over to a voter that has got past the record. Some may be unable to campaign, so try them in turn, with a
-  // pause between attempts.
+  // Hand over to a voter that has got past the record. Some may be unable to campaign, so try them
+  // in turn, with a pause between attempts.
   if (core.role() == Role::kLeader && !verdict.ahead.empty() &&
       clock_->MonotonicNs() >= next_handover_ns_) {
     next_handover_ns_ = clock_->MonotonicNs() + options_.isolated_after_ns();

@@ -1,5 +1,6 @@
-// Gets this node past a poison record, at which it has stopped applying (poison_tracker.h). Exchanges reports with the
-// other members, and acts on them: a leader logs a skip entry or hands over, and a follower asks for a snapshot.
+// Gets this node past a poison record, at which it has stopped applying (poison_tracker.h).
+// Exchanges reports with the other members, and acts on them: a leader logs a skip entry or hands
+// over, and a follower asks for a snapshot.
 #pragma once
 
 #include <atomic>
@@ -29,26 +30,31 @@ class PoisonResolver {
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Copies the tracker's state. The applier calls this after each change, before it reports its progress to the core.
+  // Copies the tracker's state. The applier calls this after each change, before it reports its
+  // progress to the core.
   void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
   // Tick thread only.
   void Tick() KIWI_EXCLUDES(mu_);
   // Ignores a malformed report.
   void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
-  // Makes all nodes skip the record at `position`, on an operator's request, and waits for the commit. Errors:
-  // kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there, or a voter has got further; kUnknownOutcome:
-  // the outcome is unknown.
+  // Makes all nodes skip the record at `position`, on an operator's request, and waits for the
+  // commit. Errors: kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there,
+  // or a voter has got further; kUnknownOutcome: the outcome is unknown.
   Status SkipPoison(RecordPosition position) KIWI_EXCLUDES(mu_);
 
-  // Returns true while a poison record keeps this node from applying commands, so that it must refuse clients.
+  // Returns true while a poison record keeps this node from applying commands, so that it must
+  // refuse clients.
   bool holds() const { return holds_.load(); }
-  // Returns true if this leader is stopped by a poison record, and needs an operator or more reports to skip it.
+  // Returns true if this leader is stopped by a poison record, and needs an operator or more
+  // reports to skip it.
   bool waits() const { return holds() && waits_.load(); }
-  // Returns true if only a snapshot can get this node past the poison record. The host then sets StateTrust::kReplace.
+  // Returns true if only a snapshot can get this node past the poison record. The host then sets
+  // StateTrust::kReplace.
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
   // Returns the position of the record at which this node is stuck, or an empty string.
   std::string StuckAt() const KIWI_EXCLUDES(mu_);
-  // Tells an operator why this node applies no commands. Returns an empty string if it does apply them.
+  // Tells an operator why this node applies no commands. Returns an empty string if it does apply
+  // them.
   std::string Explain() const KIWI_EXCLUDES(mu_);
 
  private:

@@ -10,12 +10,13 @@
 namespace kiwi::raft {
 namespace {
 
-// A node is stuck after this many failures in a row. A single failure may have a cause outside the record.
+// A node is stuck after this many failures in a row. A single failure may have a cause outside the
+// record.
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
-// Returns true if the entry may remove a member or replace its disk: a kRemove or kAddLearner step, or the end of a
-// joint configuration.
+// Returns true if the entry may remove a member or replace its disk: a kRemove or kAddLearner step,
+// or the end of a joint configuration.
 bool MayDropDisk(const Entry& entry) {
   if (entry.type != EntryType::kConfChange) return false;
   const Result<ConfChange> change = DecodeConfChange(entry.bytes());
@@ -31,8 +32,8 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
   return other.applied >= hold.position.index || other.stuck > hold.position;
 }
 
-// Returns why this member's report prevents skipping the record, or "" if it does not. `report` is null for a silent
-// member.
+// Returns why this member's report prevents skipping the record, or "" if it does not. `report` is
+// null for a silent member.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
   if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";
@@ -45,8 +46,9 @@ std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, co
 
 ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
   ApplyMark mark = idle;
-  // A crash (`certain`) at or before the last run's record counts as a repeat, because memory may run out at a
-  // different record each time. A run that was killed in a slow record counts only if the record is the same.
+  // A crash (`certain`) at or before the last run's record counts as a repeat, because memory may
+  // run out at a different record each time. A run that was killed in a slow record counts only if
+  // the record is the same.
   const bool again = certain ? position <= last_run.position : position == last_run.position;
   mark.position = position;
   mark.term = term;
@@ -74,7 +76,8 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
       const Member* const member = membership.Find(id);
       const auto found = reports.find(id);
       const PoisonReport* report = found == reports.end() ? nullptr : &found->second;
-      // Ignore a report from a replaced disk: the member cannot know which records its old disk has finished.
+      // Ignore a report from a replaced disk: the member cannot know which records its old disk has
+      // finished.
       if (report != nullptr && id != self && member != nullptr && member->disk_id != 0 &&
           member->disk_id != report->disk_id) {
         report = nullptr;
@@ -100,7 +103,8 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   return verdict;
 }
 
-// The follower first waits for all entries that the leader has applied, because one of them may be the record's skip entry.
+// The follower first waits for all entries that the leader has applied, because one of them may be
+// the record's skip entry.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }
@@ -119,8 +123,8 @@ PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogInd
 
 MarkRule PoisonTracker::rule() const {
   MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
-  // The next run stays stuck only if this node may have told its peers that it never finished the record (`proof`).
-  // Otherwise a restart retries the record, perhaps with more memory.
+  // The next run stays stuck only if this node may have told its peers that it never finished the
+  // record (`proof`). Otherwise a restart retries the record, perhaps with more memory.
   rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
   rule.idle.poison_skip_index = poison_skip_index_;
   rule.idle.poison_skip_term = poison_skip_term_;
@@ -138,7 +142,8 @@ bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
     return false;
   const LogIndex index = last_run_.position.index;
   if (entry.index > index) return MayDropDisk(entry) && !std::exchange(disk_left_, true);
-  // If an operator has accepted a loss of entries, the log may lack the marked one. The node is then no longer stuck.
+  // If an operator has accepted a loss of entries, the log may lack the marked one. The node is
+  // then no longer stuck.
   stuck_ = entry.index == index ? entry.term == last_run_.term : entry.term <= last_run_.term;
   return !stuck_ || entry.index == index;
 }
@@ -161,7 +166,8 @@ void PoisonTracker::OnSnapshot(const SnapshotMeta& meta) {
   if (meta.index >= last_run_.position.index) stuck_ = false;
 }
 
-// A node applies only entries that are in its log, so no earlier run can have finished a record after `last_index`.
+// A node applies only entries that are in its log, so no earlier run can have finished a record
+// after `last_index`.
 void PoisonTracker::OnLogComplete(LogIndex last_index) {
   log_complete_ = true;
   bound_ = {.index = last_index + 1};

@@ -13,9 +13,9 @@
 //   it. The leader logs a skip entry, and all nodes skip P. On less evidence, only an operator may
 //   skip P.
 //
-// No checkpoint ends between a record and its skip entry. So if a node meets a skip entry for a record that its state
-// already covers, it must have executed that record. Its state is then invalid (`executed_poison`), and it stays on hold until a snapshot
-// replaces the state.
+// No checkpoint ends between a record and its skip entry. So if a node meets a skip entry for a
+// record that its state already covers, it must have executed that record. Its state is then
+// invalid (`executed_poison`), and it stays on hold until a snapshot replaces the state.
 //
 // Nothing in this file does I/O, reads a clock or is thread-safe.
 #pragma once
@@ -34,19 +34,22 @@
 
 namespace kiwi::raft {
 
-// The data on crashes and hangs in apply that one run (process lifetime) of a node stores for the next.
+// The data on crashes and hangs in apply that one run (process lifetime) of a node stores for the
+// next.
 struct ApplyMark {
   RecordPosition position;  // The record in which the run has failed.
   Term term = 0;            // The term of its entry.
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
   bool stuck = false;       // The next run must not try the record.
   bool proof = false;       // No run has finished the record.
-  // Index and term of the newest skip entry. The next run scans ahead to it before applying anything.
+  // Index and term of the newest skip entry. The next run scans ahead to it before applying
+  // anything.
   LogIndex poison_skip_index = 0;
   Term poison_skip_term = 0;
 };
 
-// Tells the host which ApplyMark to store: `idle` normally, and Failure() when a record crashes or hangs.
+// Tells the host which ApplyMark to store: `idle` normally, and Failure() when a record crashes or
+// hangs.
 struct MarkRule {
   ApplyMark idle;  // The mark to store unless a record fails.
   ApplyMark last_run;
@@ -64,13 +67,15 @@ struct RecordSummary {
 
 // The reason why a node applies no commands.
 struct Hold {
-  // The record at which the node is stuck. If the node has instead executed a skipped record, that record's skip entry.
+  // The record at which the node is stuck. If the node has instead executed a skipped record, that
+  // record's skip entry.
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
 };
 
-// A node's state regarding a poison record. A stopped node sends it to all members, which answer with their own.
+// A node's state regarding a poison record. A stopped node sends it to all members, which answer
+// with their own.
 struct PoisonReport {
   uint64_t disk_id = 0;
   LogIndex applied = 0;
@@ -80,8 +85,9 @@ struct PoisonReport {
   bool executed_poison = false;
 
   bool holds() const { return stuck.index != 0 || executed_poison; }
-  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node has stopped applying, or has not
-  // yet applied the entry at `poison_skip_index`, because its snapshot would not get a peer past the poison record.
+  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node has stopped
+  // applying, or has not yet applied the entry at `poison_skip_index`, because its snapshot would
+  // not get a peer past the poison record.
   PoisonReport WithApplied(LogIndex index, LogIndex poison_skip_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
@@ -94,35 +100,39 @@ struct PoisonVerdict {
   std::string obstacle;       // Why only an operator may skip the record; empty if the leader may.
 };
 
-// Decides from the members' reports whether the record at which node `self` has stopped may be skipped. `reports` must
-// include the report of `self`. Only a leader that has applied or skipped its whole log may act on the verdict.
+// Decides from the members' reports whether the record at which node `self` has stopped may be
+// skipped. `reports` must include the report of `self`. Only a leader that has applied or skipped
+// its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
-// Returns true if a stopped follower, which has seen the log up to `seen`, can continue only from its leader's
-// snapshot.
+// Returns true if a stopped follower, which has seen the log up to `seen`, can continue only from
+// its leader's snapshot.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 
-// Watches the committed entries during one run of the node, and decides whether they may be applied.
+// Watches the committed entries during one run of the node, and decides whether they may be
+// applied.
 class PoisonTracker {
  public:
   PoisonTracker() = default;
-  // `applied` is the state machine's index at start. `log_complete` is false if the log may have lost entries.
+  // `applied` is the state machine's index at start. `log_complete` is false if the log may have
+  // lost entries.
   PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
                 bool log_complete);
 
-  // Returns the marks to store. The host must store rule().idle durably before it applies an entry or sends a report
-  // with `proof`. It must store it again after each On...() call below, unless OnCommitted returns false.
+  // Returns the marks to store. The host must store rule().idle durably before it applies an entry
+  // or sends a report with `proof`. It must store it again after each On...() call below, unless
+  // OnCommitted returns false.
   MarkRule rule() const;
   // Call once for each committed entry, in order, before it is applied or skipped. The host must
   // skip the record that the entry names. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // Report whether the log has all entries that this node ever applied. If it may not, an earlier run may have finished
-  // any record, so a failure never sets ApplyMark::proof.
+  // Report whether the log has all entries that this node ever applied. If it may not, an earlier
+  // run may have finished any record, so a failure never sets ApplyMark::proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
-  // Stops applying permanently, because this node was removed. The cluster skips poison records without asking removed nodes,
-  // so this node must not execute any later record.
+  // Stops applying permanently, because this node was removed. The cluster skips poison records
+  // without asking removed nodes, so this node must not execute any later record.
   void OnRemoved();
   // Describes the record at which this node is stuck.
   void SetRecord(RecordSummary record) { record_ = std::move(record); }

@@ -29,7 +29,8 @@ size_t ProposalQueue::NextLevel() {
   return next;
 }
 
-// Updates the counters for a proposal that is about to be queued, and returns the queue that it belongs in.
+// Updates the counters for a proposal that is about to be queued, and returns the queue that it
+// belongs in.
 std::deque<Proposal*>& ProposalQueue::Admit(const Proposal& proposal) {
   remote_ += proposal.remote();
   if (proposal.bulk()) return bulk_;

@@ -16,7 +16,8 @@
 
 namespace kiwi::raft {
 
-// A proposal needs at most this many bytes besides its records, in an entry or in a forwarded message.
+// A proposal needs at most this many bytes besides its records, in an entry or in a forwarded
+// message.
 inline constexpr size_t kProposalOverhead = 192;
 // Limit for the records of one proposal. The rest of an entry is its envelope.
 inline constexpr size_t kProposalBytesMax = kEntryBytesMax - kProposalOverhead - 64;
@@ -25,7 +26,8 @@ inline constexpr size_t kProposalBytesMax = kEntryBytesMax - kProposalOverhead -
 inline constexpr size_t kRecordBytesMax = size_t{1} << 30;
 static_assert(kRecordBytesMax + (size_t{64} << 20) <= kProposalBytesMax);
 
-// Each error but kUnknown proves that the proposal never takes effect. The numbers are sent between nodes.
+// Each error but kUnknown proves that the proposal never takes effect. The numbers are sent between
+// nodes.
 enum class ProposalError : uint8_t {
   kNotLeader,  // No leader has taken the proposal.
   kStorage,    // The log cannot be written: a disk is full or failing.
@@ -46,20 +48,23 @@ struct LogTimes {
   uint64_t committed = 0;  // This node learned of the commit.
 };
 
-// A write to be replicated: the records of one connection's batch (entry_codec.h), in order. Its owner keeps it alive
-// until the state machine has applied it or Failed was called. Exactly one of the two happens.
+// A write to be replicated: the records of one connection's batch (entry_codec.h), in order. Its
+// owner keeps it alive until the state machine has applied it or Failed was called. Exactly one of
+// the two happens.
 class Proposal {
  public:
   virtual ~Proposal() = default;
   virtual std::string_view records() const = 0;
-  // Returns the kOrigin record that precedes records() in the log, if another node has forwarded them.
+  // Returns the kOrigin record that precedes records() in the log, if another node has forwarded
+  // them.
   virtual std::string_view origin_record() const { return {}; }
   virtual scheduler::Priority priority() const = 0;
   // Returns true if applying the proposal may take so long that a net loop must not do it.
   virtual bool slow() const = 0;
   // Returns true for a piece of a large value. Such a proposal waits while the log is nearly full.
   virtual bool bulk() const { return false; }
-  // Returns false for the server's own writes. Unlike a client's, they never cause lower priorities to be throttled.
+  // Returns false for the server's own writes. Unlike a client's, they never cause lower priorities
+  // to be throttled.
   virtual bool has_client() const { return true; }
   // Returns an estimate of the bytes that applying the proposal adds to the state.
   virtual uint64_t growth() const { return 0; }
@@ -68,15 +73,18 @@ class Proposal {
   // Returns true if the proposal should be retried after it was lost with a leader or a connection.
   // Called from any thread.
   virtual bool WantsRetry() const { return true; }
-  // Returns the term for which another node has forwarded the proposal, or 0 if it is this node's own.
+  // Returns the term for which another node has forwarded the proposal, or 0 if it is this node's
+  // own.
   virtual Term remote_term() const { return 0; }
-  // Returns true if another node has forwarded the proposal. The state machine applies its records like those of
-  // another node's entry, and then calls Release.
+  // Returns true if another node has forwarded the proposal. The state machine applies its records
+  // like those of another node's entry, and then calls Release.
   bool remote() const { return remote_term() != 0; }
   virtual void Release() {}
-  // Returns where the node records the proposal's times until it ends, or null if nobody needs them.
+  // Returns where the node records the proposal's times until it ends, or null if nobody needs
+  // them.
   virtual LogTimes* log_times() { return nullptr; }
-  // Returns the traced request and its client's node (0 for this one). The id is empty if nothing is traced.
+  // Returns the traced request and its client's node (0 for this one). The id is empty if nothing
+  // is traced.
   virtual EntryTrace trace() const { return {}; }
 };
 
@@ -101,24 +109,28 @@ class ProposalQueue {
   // Puts proposals back at the heads of their queues, in order. Returns false if the queue is
   // closed.
   [[nodiscard]] bool PushFront(std::span<Proposal* const> proposals) KIWI_EXCLUDES(mu_);
-  // Makes Push and PushFront fail from now on. Call at shutdown, when nobody would take new proposals out.
+  // Makes Push and PushFront fail from now on. Call at shutdown, when nobody would take new
+  // proposals out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
-  // Take's report on throttled proposals: those of a lower priority than some client has used in the last second.
+  // Take's report on throttled proposals: those of a lower priority than some client has used in
+  // the last second.
   struct Taken {
     size_t lower_bytes = 0;    // bytes of the throttled proposals taken
     bool lower_waits = false;  // Some were left because of `lower_max`.
   };
-  // Takes proposals until their records reach `max_bytes`, and at least one if there is any. Throttled proposals (see
-  // Taken) get about `lower_max` bytes, unless weights are set. Bulk::kTake adds at least one bulk proposal, but only
-  // one if ordinary proposals were taken, so that a large write does not delay them.
+  // Takes proposals until their records reach `max_bytes`, and at least one if there is any.
+  // Throttled proposals (see Taken) get about `lower_max` bytes, unless weights are set.
+  // Bulk::kTake adds at least one bulk proposal, but only one if ordinary proposals were taken, so
+  // that a large write does not delay them.
   Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out, size_t lower_max = SIZE_MAX)
       KIWI_EXCLUDES(mu_);
   void TakeAll(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   // Takes the proposals that other nodes have forwarded.
   void TakeRemote(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   bool empty() const KIWI_EXCLUDES(mu_);
-  // Returns true if Take would find a proposal. With `only_urgent`, ignores throttled proposals (see Taken).
+  // Returns true if Take would find a proposal. With `only_urgent`, ignores throttled proposals
+  // (see Taken).
   bool Has(Bulk bulk, bool only_urgent = false) const KIWI_EXCLUDES(mu_);
   size_t size() const KIWI_EXCLUDES(mu_);
 

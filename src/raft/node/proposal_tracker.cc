@@ -8,7 +8,8 @@
 namespace kiwi::raft {
 namespace {
 
-// Limit of (node, run id) pairs that may forward proposals in one term. Each restart of a follower adds one.
+// Limit of (node, run id) pairs that may forward proposals in one term. Each restart of a follower
+// adds one.
 constexpr size_t kSendersMax = 65536;
 
 void MoveAll(std::vector<Proposal*>* from, std::vector<Proposal*>* to) {
@@ -75,7 +76,8 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
   return std::nullopt;
 }
 
-// The outcome of the entries up to `index` is unknown: the snapshot may contain them, or another leader's instead.
+// The outcome of the entries up to `index` is unknown: the snapshot may contain them, or another
+// leader's instead.
 void ProposalTracker::OnSnapshotAccepted(LogIndex index, Outcomes* outcomes) {
   if (KIWI_MUTANT(kSnapshotKeepsAppended)) return;
   for (; !appended_.empty() && appended_.front().entry.index <= index; appended_.pop_front()) {
@@ -152,7 +154,8 @@ Proposal* ProposalTracker::OnApplying(uint64_t sequence) {
   return found == forwarded_.end() ? nullptr : Remove(found);
 }
 
-// All entries of terms before `term` are applied now, so a proposal still tracked from such a term can never commit.
+// All entries of terms before `term` are applied now, so a proposal still tracked from such a term
+// can never commit.
 void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
   if (KIWI_MUTANT(kRetryBeforeApply)) term = term_;
   if (term > 0 && !KIWI_MUTANT(kForwardNeverRetried))

@@ -26,16 +26,16 @@ namespace kiwi::raft {
 struct AppendedEntry {
   Term term = 0;
   LogIndex index = 0;
-  // The entry's proposals, in the order of their records. The state machine runs these instead of decoding the entry,
-  // so the list must be complete or empty.
+  // The entry's proposals, in the order of their records. The state machine runs these instead of
+  // decoding the entry, so the list must be complete or empty.
   std::vector<Proposal*> proposals;
   bool slow = false;   // A net loop must not apply the entry.
   bool timed = false;  // Some proposal wants `times`.
   LogTimes times;
 };
 
-// A pure state machine without I/O, threads or a clock; not thread-safe. It borrows the proposals, and hands each back
-// exactly once. Times are monotonic nanoseconds.
+// A pure state machine without I/O, threads or a clock; not thread-safe. It borrows the proposals,
+// and hands each back exactly once. Times are monotonic nanoseconds.
 class ProposalTracker {
  public:
   // Proposals that are no longer tracked although they were not seen to commit, oldest first.
@@ -46,7 +46,8 @@ class ProposalTracker {
 
   explicit ProposalTracker(NodeId self) : self_(self) {}
 
-  // Call when the term or the known leader changes. Marks all tracked proposals as in doubt (see AbandonInDoubtSince).
+  // Call when the term or the known leader changes. Marks all tracked proposals as in doubt (see
+  // AbandonInDoubtSince).
   void OnLeaderChanged(Term term, NodeId leader, int64_t now_ns);
   Term term() const { return term_; }
   NodeId leader() const { return leader_; }
@@ -57,10 +58,11 @@ class ProposalTracker {
   enum class Verdict : uint8_t { kAccept, kDuplicate, kNotLeader };
   // Judges a proposal that another node has forwarded for `term`.
   Verdict OnReceived(const Origin& origin, Term term);
-  // Returns false for a proposal that was forwarded for an earlier term. The leader must then refuse it.
+  // Returns false for a proposal that was forwarded for an earlier term. The leader must then
+  // refuse it.
   bool MayAppend(const Proposal& proposal) const;
-  // Starts tracking an entry. Indexes must ascend, which holds because a leader appends only after it has applied an
-  // entry of its own term, and so has settled all earlier entries.
+  // Starts tracking an entry. Indexes must ascend, which holds because a leader appends only after
+  // it has applied an entry of its own term, and so has settled all earlier entries.
   void OnAppended(AppendedEntry entry);
   // Call for each committed entry, in order. Returns the entry if this node built it.
   std::optional<AppendedEntry> OnCommitted(Term term, LogIndex index, Outcomes* outcomes);
@@ -73,22 +75,26 @@ class ProposalTracker {
 
   // --- As a follower or former follower ---
 
-  // Assigns sequence numbers to proposals. They must be forwarded in this order, and only while must_resend() is false.
+  // Assigns sequence numbers to proposals. They must be forwarded in this order, and only while
+  // must_resend() is false.
   std::vector<SequencedProposal> AssignSequences(std::span<Proposal* const> proposals);
   // Notes that the proposals were sent to leader() for term().
   void OnForwarded(std::span<const SequencedProposal> sent);
   // Notes that messages to or from `peer` may have been lost.
   void OnLinkDown(NodeId peer, int64_t now_ns);
   bool must_resend() const { return must_resend_; }
-  // Returns the unresolved proposals forwarded in this term for which WantsRetry() is true, in their original order.
+  // Returns the unresolved proposals forwarded in this term for which WantsRetry() is true, in
+  // their original order.
   std::vector<SequencedProposal> ProposalsToResend() const;
   void OnResent(std::span<const SequencedProposal> sent);
-  // Stops tracking a proposal that the leader has refused, and returns it. Returns null if it is not tracked, or was
-  // sent more than once.
+  // Stops tracking a proposal that the leader has refused, and returns it. Returns null if it is
+  // not tracked, or was sent more than once.
   Proposal* OnRefused(uint64_t sequence);
-  // Marks all forwarded proposals as in doubt, because an unreadable answer of the leader may have refused any of them.
+  // Marks all forwarded proposals as in doubt, because an unreadable answer of the leader may have
+  // refused any of them.
   void OnAnswerLost(int64_t now_ns);
-  // Stops tracking the forwarded proposal whose records are being applied. Returns it, or null if it is not tracked.
+  // Stops tracking the forwarded proposal whose records are being applied. Returns it, or null if
+  // it is not tracked.
   Proposal* OnApplying(uint64_t sequence);
   // Call after an entry of `term` was fully applied. A snapshot does not count.
   void OnApplied(Term term, Outcomes* outcomes);

@@ -43,7 +43,8 @@ bool Proposer::HasWork() const {
          !parts_.checkpoints->log_full() && BatchBytesMax() > 0 && !blocked_.load();
 }
 
-// Returns the size limit of the next batch. A leader lowers it while a checkpoint falls behind the log's growth.
+// Returns the size limit of the next batch. A leader lowers it while a checkpoint falls behind the
+// log's growth.
 size_t Proposer::BatchBytesMax() const {
   if (!leads_.load()) return options_.max_entry_bytes;
   return std::min<uint64_t>(options_.max_entry_bytes, parts_.checkpoints->AppendBudget());
@@ -99,9 +100,11 @@ bool Proposer::Batch(Core& core, const Round& round) {
   return true;
 }
 
-// Resends forwarded proposals that may have been lost. Returns false if no new proposal may be forwarded now.
+// Resends forwarded proposals that may have been lost. Returns false if no new proposal may be
+// forwarded now.
 bool Proposer::PrepareToForward() {
-  // Refuse proposals that were forwarded to this node while it led. Their nodes retry them with the new leader.
+  // Refuse proposals that were forwarded to this node while it led. Their nodes retry them with the
+  // new leader.
   std::vector<Proposal*> remote;
   queue_.TakeRemote(&remote);
   FailAll(remote, ProposalError::kNotLeader);
@@ -111,7 +114,8 @@ bool Proposer::PrepareToForward() {
     return false;
   }
   if (tracker_.must_resend()) {
-    // Encode without releasing mu_, because the applier could otherwise finish and free these proposals.
+    // Encode without releasing mu_, because the applier could otherwise finish and free these
+    // proposals.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
         !peers_->Forward(tracker_.leader(), EncodeForward(run_id_, tracker_.term(), open)).ok()) {
@@ -129,7 +133,8 @@ bool Proposer::PrepareToForward() {
 Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
   size_t throttled_bytes_max = SIZE_MAX;
   if (tracker_.leads()) {
-    // Set throttled_ before reading the applied index, so that an applier that finishes meanwhile wakes the log thread.
+    // Set throttled_ before reading the applied index, so that an applier that finishes meanwhile
+    // wakes the log thread.
     throttled_ = true;
     throttled_bytes_max = throttle_.Room(parts_.applied->index());
   }
@@ -157,7 +162,8 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   if (const Status status = core.CanPropose(kEnvelopeBytesMax + draft.bytes); !status.ok()) {
     Requeue(draft.proposals);
     if (status.code() == StatusCode::kNotLeader) return WaitForLeader();
-    // With peers, wait for a tick. Without peers, the next log write commits entries and so frees space.
+    // With peers, wait for a tick. Without peers, the next log write commits entries and so frees
+    // space.
     blocked_ = peers_ != nullptr;
     return;
   }
@@ -183,7 +189,8 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     }
   });
 
-  // Copy may have released the locks. The timestamp and the forwarded proposals are valid only in their term.
+  // Copy may have released the locks. The timestamp and the forwarded proposals are valid only in
+  // their term.
   Result<ProposeResult> proposed = Status(StatusCode::kNotLeader, "the term is over");
   if (core.term() == entry.term) proposed = core.Propose(std::move(payload));
   if (!proposed.ok()) {
@@ -225,7 +232,8 @@ void Proposer::Forward(const Round& round, Draft draft) {
   tracker_.OnForwarded(numbered);
 }
 
-// Runs `copy`. For a large one, releases mu_ and the core's lock meanwhile, so the caller must check the term again.
+// Runs `copy`. For a large one, releases mu_ and the core's lock meanwhile, so the caller must
+// check the term again.
 void Proposer::Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) {
   if (bytes < kLargeCopyBytes) return copy();
   mu_.Unlock();
@@ -303,7 +311,8 @@ void Proposer::OnApplied(Term term) {
   ProposalTracker::Outcomes outcomes;
   tracker_.OnApplied(term, &outcomes);
   Settle(outcomes);
-  // Resume batching, which a late refusal from the former leader may have blocked after the new leader became known.
+  // Resume batching, which a late refusal from the former leader may have blocked after the new
+  // leader became known.
   Unblock();
 }
 
@@ -383,13 +392,14 @@ void Proposer::OnForwardAnswer(std::string_view answer) {
   WaitForLeader();
 }
 
-// Returns true if a later leader is likely to accept a proposal that the current leader has refused.
+// Returns true if a later leader is likely to accept a proposal that the current leader has
+// refused.
 bool Proposer::IsWorthRetrying(ProposalError refusal) {
   if (refusal != ProposalError::kStorage) {
     return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown;
   }
-  // A leader whose disk has failed normally hands over, so retry, but only for leader_wait_ns: all disks may have
-  // failed.
+  // A leader whose disk has failed normally hands over, so retry, but only for leader_wait_ns: all
+  // disks may have failed.
   const int64_t now_ns = parts_.clock->MonotonicNs();
   if (!leader_disk_failed_since_ns_) leader_disk_failed_since_ns_ = now_ns;
   return now_ns - *leader_disk_failed_since_ns_ < options_.leader_wait_ns();

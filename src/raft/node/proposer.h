@@ -45,8 +45,8 @@ class PriorityThrottle {
   void NoteCommitted(int64_t ns) {
     average_commit_ns_ += (std::min(ns, kLongestNs) - average_commit_ns_) / 8;
   }
-  // Returns how many more low-priority bytes may be batched. The unapplied total is limited to what keeps the applier
-  // busy for the duration of one commit.
+  // Returns how many more low-priority bytes may be batched. The unapplied total is limited to what
+  // keeps the applier busy for the duration of one commit.
   size_t Room(LogIndex applied) {
     while (!entries_.empty() && entries_.front().index <= applied) {
       bytes_ -= entries_.front().bytes;
@@ -56,7 +56,8 @@ class PriorityThrottle {
         kLeastBytes + kBytesPerUs * static_cast<size_t>(average_commit_ns_ / 1000);
     return wanted > bytes_ ? wanted - bytes_ : 0;
   }
-  // Forgets all entries. Call when the leader changes, because the entries may then never be applied.
+  // Forgets all entries. Call when the leader changes, because the entries may then never be
+  // applied.
   void Clear() {
     entries_.clear();
     bytes_ = 0;
@@ -115,8 +116,9 @@ class Proposer final : public ForwardedProposals {
   size_t CountAppended() const KIWI_EXCLUDES(mu_);
 
   // --- For the driver, under the core's lock ---
-  // Turns queued proposals into one entry, or forwards them in one message. Only the thread that owns the log may call
-  // this. Returns false if the work is too large for an inline caller, and is left to the log thread.
+  // Turns queued proposals into one entry, or forwards them in one message. Only the thread that
+  // owns the log may call this. Returns false if the work is too large for an inline caller, and is
+  // left to the log thread.
   bool Batch(Core& core, const Round& round) KIWI_EXCLUDES(mu_);
   void OnLeaderChanged(Term term, NodeId leader) KIWI_EXCLUDES(mu_);
   // Returns the committed entry's proposals if this node built it.
@@ -132,15 +134,18 @@ class Proposer final : public ForwardedProposals {
   // --- For the transport's thread ---
   void OnForward(NodeId from, std::string message) KIWI_EXCLUDES(mu_);
   void OnForwardAnswer(std::string_view answer) KIWI_EXCLUDES(mu_);
-  // Notes that messages to or from `peer` may be lost. Call before a new connection to `peer` can carry messages.
+  // Notes that messages to or from `peer` may be lost. Call before a new connection to `peer` can
+  // carry messages.
   void OnLinkDown(NodeId peer) KIWI_EXCLUDES(mu_);
   // Resumes batching after it was blocked, and wakes the log thread.
   void Unblock();
 
-  // Fails proposals that have waited too long, and retries the others. While the node is `catching_up` with committed
-  // entries, proposals with an unknown outcome keep waiting, because those entries may reveal it.
+  // Fails proposals that have waited too long, and retries the others. While the node is
+  // `catching_up` with committed entries, proposals with an unknown outcome keep waiting, because
+  // those entries may reveal it.
   void Tick(bool catching_up) KIWI_EXCLUDES(mu_);
-  // Makes Propose fail with `error` (kStorage or kShutdown), or succeed again if it is nullopt. kShutdown is final.
+  // Makes Propose fail with `error` (kStorage or kShutdown), or succeed again if it is nullopt.
+  // kShutdown is final.
   void SetRefusal(std::optional<ProposalError> error) KIWI_EXCLUDES(mu_);
   // Fails the queued proposals with `error`, and the forwarded ones with kUnknown.
   void FailPending(ProposalError error) KIWI_EXCLUDES(mu_);

@@ -112,7 +112,8 @@ PendingActions RaftDriver::ProcessReady() {
 }
 
 void RaftDriver::Dispatch(const PendingActions& actions) {
-  // If a thread owns the log, no wake-up is needed: that thread looks for work again after releasing the log.
+  // If a thread owns the log, no wake-up is needed: that thread looks for work again after
+  // releasing the log.
   if (actions.wake_log && !parts_.writer->owned()) parts_.writer->Wake();
   if (actions.apply) parts_.schedule_apply(actions.apply_is_fast);
   actions.reads.Notify();
@@ -123,8 +124,9 @@ void RaftDriver::TakeReady() {
   Ready ready = core_->TakeReady();
   KIWI_CHECK(peers_ != nullptr || (ready.messages.empty() && ready.messages_after_persist.empty()),
              "a node without peers has nobody to send to");
-  // Publish the commit index and the lease before sending. Otherwise a read that follows these messages could see an
-  // older commit index on this node, or use a lease that a leadership transfer has ended.
+  // Publish the commit index and the lease before sending. Otherwise a read that follows these
+  // messages could see an older commit index on this node, or use a lease that a leadership
+  // transfer has ended.
   PublishLease();
   NoteLeader();
   Send(std::move(ready.messages));
@@ -168,7 +170,8 @@ void RaftDriver::Send(std::vector<Message> messages) {
   }
 }
 
-// Tells the proposer when the leader or the term changes. The term counts too, because a node can be re-elected.
+// Tells the proposer when the leader or the term changes. The term counts too, because a node can
+// be re-elected.
 void RaftDriver::NoteLeader() {
   // A diverged node would never apply the writes that it forwards, so it acts as if it had no
   // leader.
@@ -205,8 +208,8 @@ void RaftDriver::NoteLogState() {
            core_->commit_index(), core_->leader());
 }
 
-// Lets a new leader build entries once it has applied those of earlier terms. It must wait for that, because its
-// timestamps continue from theirs.
+// Lets a new leader build entries once it has applied those of earlier terms. It must wait for
+// that, because its timestamps continue from theirs.
 void RaftDriver::BeginLeading() {
   const Term term = core_->term();
   if (core_->role() != Role::kLeader || leading_term_ == term || parts_.applied->term() != term)
@@ -364,7 +367,8 @@ std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
     if (limits.inline_caller && next.entry_bytes() >= kInlineWriteBytesMax) within_limits = false;
     if (within_limits) work = log_work_.Take();
   }
-  // Unless the caller applies the committed entries itself, another thread does so while this write waits for the disk.
+  // Unless the caller applies the committed entries itself, another thread does so while this write
+  // waits for the disk.
   actions.apply = actions.apply && !limits.caller_applies;
   Dispatch(actions);
   return work;
@@ -386,7 +390,8 @@ void RaftDriver::OnPersisted(LogWork work) {
     core_->OnPersisted(work.ready_number);
     Send(std::move(work.messages));
     log_work_.OnPersisted();
-    // Without peers no message is waiting to be sent, so leave the Ready to the caller's next TakeLogWork.
+    // Without peers no message is waiting to be sent, so leave the Ready to the caller's next
+    // TakeLogWork.
     if (peers_ != nullptr) actions = ProcessReady();
   }
   Dispatch(actions);
@@ -396,7 +401,8 @@ void RaftDriver::SetStorageStatus(const Status& status) {
   MutexLock lock(mu_);
   const bool failed_before = !std::exchange(storage_status_, status).ok();
   if (status.ok()) {
-    // Accept proposals first, so that a thread that sees storage_failed() turn false can write at once.
+    // Accept proposals first, so that a thread that sees storage_failed() turn false can write at
+    // once.
     parts_.proposer->SetRefusal(std::nullopt);
     storage_failed_.store(false);
     KIWI_LOG(kInfo, "the Raft log can be written again, accepting writes");
@@ -404,7 +410,8 @@ void RaftDriver::SetStorageStatus(const Status& status) {
   }
   storage_failed_.store(true);
   parts_.proposer->SetRefusal(ProposalError::kStorage);
-  // The outcome of appended entries is unknown: they stay in the core, and take effect if they are written later.
+  // The outcome of appended entries is unknown: they stay in the core, and take effect if they are
+  // written later.
   parts_.proposer->AbandonAppended();
   parts_.proposer->FailPending(ProposalError::kStorage);
   if (failed_before) return;
@@ -450,8 +457,8 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
     return now != nullptr && now->disk_id != old.disk_id;
   });
   SetMembership(*next);
-  // A member has a new disk. Close its old connection now, or the core would credit the old disk's acknowledgements to
-  // the new one.
+  // A member has a new disk. Close its old connection now, or the core would credit the old disk's
+  // acknowledgements to the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
   log_work_.AddMembership(*next);  // Calls MembersChanged once the membership is durable.
   // End the lease of the old membership before a new member can acknowledge a write.

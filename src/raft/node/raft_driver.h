@@ -1,5 +1,6 @@
-// Owns the Raft core and its lock. Feeds the core with ticks and messages, and distributes each Ready: messages to the
-// peers, writes to the log's owner, committed entries to the applier, and answers to waiting reads.
+// Owns the Raft core and its lock. Feeds the core with ticks and messages, and distributes each
+// Ready: messages to the peers, writes to the log's owner, committed entries to the applier, and
+// answers to waiting reads.
 //
 // The lock is never held during I/O or apply, so a stalled disk delays no heartbeats.
 #pragma once
@@ -37,11 +38,13 @@ struct Committed {
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
 
-  // Returns true if a net loop may apply the entry: this node built it, and none of its proposals is slow.
+  // Returns true if a net loop may apply the entry: this node built it, and none of its proposals
+  // is slow.
   bool fast() const { return own && !own->slow; }
 };
 
-// Follow-up work from a call into the core. RaftDriver::Dispatch performs it after all locks are released.
+// Follow-up work from a call into the core. RaftDriver::Dispatch performs it after all locks are
+// released.
 struct PendingActions {
   bool wake_log = false;
   bool apply = false;
@@ -85,7 +88,8 @@ class RaftDriver {
   bool stopping() const { return stopping_.load(); }
   bool has_peers() const { return peers_ != nullptr; }
 
-  // Runs `change` under the lock, after passing any missed ticks to the core, and then processes the resulting Readys.
+  // Runs `change` under the lock, after passing any missed ticks to the core, and then processes
+  // the resulting Readys.
   void Update(FunctionRef<void(Core&)> change) KIWI_EXCLUDES(mu_);
   // Runs `look` under the lock. The membership is at least as new as the applied entries.
   void Inspect(FunctionRef<void(const Core&, const Membership&)> look) const KIWI_EXCLUDES(mu_);
@@ -96,8 +100,8 @@ class RaftDriver {
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
 
   // --- Inputs of the core ---
-  // Passes the due ticks to the core. Returns true if a checkpoint must be written because a follower needs a newer
-  // snapshot, but only once for each needed index.
+  // Passes the due ticks to the core. Returns true if a checkpoint must be written because a
+  // follower needs a newer snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
   void Step(Message message) KIWI_EXCLUDES(mu_);
   // Offers the core a received snapshot with the message that announced it. Calls NotTaken on the
@@ -110,7 +114,8 @@ class RaftDriver {
   // entries and writes checkpoints. May be called before Open, but not from a method of Peers.
   void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
-  // Fails all waiting reads and all queued or forwarded proposals. Call when no other node will answer them.
+  // Fails all waiting reads and all queued or forwarded proposals. Call when no other node will
+  // answer them.
   void RefuseClients() KIWI_EXCLUDES(mu_);
   // See Core::ProposeConfChange. The change takes effect when the returned index is applied, unless
   // an entry of another term has replaced it.
@@ -128,7 +133,8 @@ class RaftDriver {
   void SetStorageStatus(const Status& status) KIWI_EXCLUDES(mu_);
   Status storage_status() const KIWI_EXCLUDES(mu_);
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
-  // Returns true while the log may lack acknowledged entries, until a leader has caught this node up.
+  // Returns true while the log may lack acknowledged entries, until a leader has caught this node
+  // up.
   bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
 
   // --- For the applier only ---

@@ -79,7 +79,8 @@ void ReadQueue::TakeAll(std::vector<ReadWaiter*>* out) {
 
 namespace {
 
-// Once a read knows its index, it waits this many times leader_wait_ms for the node to apply that index.
+// Once a read knows its index, it waits this many times leader_wait_ms for the node to apply that
+// index.
 constexpr int64_t kCatchUpFactor = 20;
 
 }  // namespace
@@ -89,7 +90,8 @@ void FinishedReads::Notify() const {
   for (ReadWaiter* const waiter : refused) waiter->ReadRefused();
 }
 
-// Requests a refresh once the last confirmation is older than half of `staleness_ns`, so that readers rarely wait.
+// Requests a refresh once the last confirmation is older than half of `staleness_ns`, so that
+// readers rarely wait.
 ReadIndexTracker::Freshness ReadIndexTracker::CheckFreshness(int64_t staleness_ns) {
   const int64_t fresh_ns = fresh_ns_.load(std::memory_order_acquire);
   if (fresh_ns == ReadQueue::kNever) return Freshness::kStale;
@@ -127,7 +129,8 @@ void ReadIndexTracker::Publish(const Core& core, int64_t tick_base_ns, bool has_
     if (end_tick == kNoLimit) {
       until_ns = has_learners ? kWhileVotingAlone : kAlways;
     } else {
-      // Convert the tick to monotonic time, so that the lease ends on time even if the tick thread runs late.
+      // Convert the tick to monotonic time, so that the lease ends on time even if the tick thread
+      // runs late.
       until_ns = tick_base_ns + static_cast<int64_t>(end_tick) * options_.tick_ns();
     }
   }
@@ -141,7 +144,8 @@ void ReadIndexTracker::TakeFinished(const Core& core, FinishedReads* finished) {
     fresh_ns_.store(queue_.fresh_ns(), std::memory_order_release);
     refreshing_ = false;
   }
-  // A core that cannot read its log hands out no more entries, so refuse the reads that wait for entries to be applied.
+  // A core that cannot read its log hands out no more entries, so refuse the reads that wait for
+  // entries to be applied.
   if (!core.error().ok())
     queue_.TakeBehind(std::numeric_limits<int64_t>::max(), &finished->refused);
 }

@@ -1,7 +1,7 @@
 // Decides when a read on this node is linearizable, and holds reads until then. The leader first
 // confirms the index that they must see, by its lease or by asking a quorum (ReadIndex). Then the
-// state machine must apply up to that index. One ReadIndex request, called a question here, serves all reads that are
-// waiting when it is asked.
+// state machine must apply up to that index. One ReadIndex request, called a question here, serves
+// all reads that are waiting when it is asked.
 //
 // The answers also prove how fresh this node's state is (docs/decisions/017): the index in an
 // answer covers every write acknowledged before the question was asked. Reads that accept slightly
@@ -26,7 +26,8 @@ namespace kiwi::raft {
 // How a read was proven to see all earlier writes.
 enum class ReadProof : uint8_t { kLease, kQuorum };
 
-// The node calls either ReadReady or ReadRefused, once, on any thread. The waiter may be destroyed from then on.
+// The node calls either ReadReady or ReadRefused, once, on any thread. The waiter may be destroyed
+// from then on.
 class ReadWaiter {
  public:
   virtual ~ReadWaiter() = default;
@@ -38,8 +39,9 @@ class ReadWaiter {
   virtual bool patient() const { return true; }
 };
 
-// Holds reads until their index is confirmed and applied. A "question" is one ReadIndex request. Guarded by its owner's
-// lock. The size is bounded, because each connection has one read at a time. Times are monotonic nanoseconds.
+// Holds reads until their index is confirmed and applied. A "question" is one ReadIndex request.
+// Guarded by its owner's lock. The size is bounded, because each connection has one read at a time.
+// Times are monotonic nanoseconds.
 class ReadQueue {
  public:
   static constexpr int64_t kNever = std::numeric_limits<int64_t>::min();
@@ -51,26 +53,31 @@ class ReadQueue {
 
   void Add(ReadWaiter* waiter, int64_t now_ns) { new_.push_back({waiter, now_ns}); }
   bool empty() const { return new_.empty() && asked_.empty() && confirmed_.empty(); }
-  // Asks for a ReadIndex request even if no read is waiting, to advance fresh_ns(). Does nothing while a request is
-  // outstanding.
+  // Asks for a ReadIndex request even if no read is waiting, to advance fresh_ns(). Does nothing
+  // while a request is outstanding.
   void Refresh() { refresh_ = asked_.empty(); }
-  // Returns true if a read or a refresh needs a ReadIndex request, and not too many requests are unanswered.
+  // Returns true if a read or a refresh needs a ReadIndex request, and not too many requests are
+  // unanswered.
   bool WantsToAsk() const {
     return (!new_.empty() && asked_.size() < kQuestionsMax) || (refresh_ && asked_.empty());
   }
-  // Assigns all new reads to the ReadIndex request `token`. `now_ns` must be read before the request is sent.
+  // Assigns all new reads to the ReadIndex request `token`. `now_ns` must be read before the
+  // request is sent.
   void Asked(uint64_t token, int64_t now_ns);
   void Answered(uint64_t token, LogIndex index);
   // Notes that the ReadIndex request `token` was lost. Its reads wait for the next request.
   void Dropped(uint64_t token);
-  // Confirms all new reads at `index` without a ReadIndex request, because this leader held a lease at `now_ns`.
+  // Confirms all new reads at `index` without a ReadIndex request, because this leader held a lease
+  // at `now_ns`.
   void ConfirmNew(LogIndex index, int64_t now_ns);
   void TakeReady(LogIndex applied, std::vector<Ready>* out);
   // Returns a time such that all writes acknowledged before it are applied on this node, or kNever.
   int64_t fresh_ns() const { return fresh_ns_; }
-  // Takes the reads that arrived before `since_ns`, and either have no confirmed index yet or are not patient().
+  // Takes the reads that arrived before `since_ns`, and either have no confirmed index yet or are
+  // not patient().
   void TakeLate(int64_t since_ns, std::vector<ReadWaiter*>* out);
-  // Takes the reads that arrived before `since_ns`, and still wait for this node to apply their confirmed index.
+  // Takes the reads that arrived before `since_ns`, and still wait for this node to apply their
+  // confirmed index.
   void TakeBehind(int64_t since_ns, std::vector<ReadWaiter*>* out);
   void TakeAll(std::vector<ReadWaiter*>* out);
 
@@ -110,7 +117,8 @@ struct FinishedReads {
   void Notify() const;
 };
 
-// Connects the ReadQueue to the core. Also publishes the lease in atomics, so that ReadAllowed needs no lock.
+// Connects the ReadQueue to the core. Also publishes the lease in atomics, so that ReadAllowed
+// needs no lock.
 class ReadIndexTracker {
  public:
   // The collaborators must outlive the tracker.
@@ -124,9 +132,11 @@ class ReadIndexTracker {
     if (until_ns == kAlways) return true;
     return until_ns != 0 && applied_->index() >= commit_index() && clock_->MonotonicNs() < until_ns;
   }
-  // kRefreshDue means that the state is fresh, but will soon be stale. The caller must then call Refresh.
+  // kRefreshDue means that the state is fresh, but will soon be stale. The caller must then call
+  // Refresh.
   enum class Freshness : uint8_t { kStale, kFresh, kRefreshDue };
-  // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns` ago.
+  // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns`
+  // ago.
   Freshness CheckFreshness(int64_t staleness_ns);
   // Returns a commit index at least as high as any that this node has sent to another.
   LogIndex commit_index() const { return commit_index_.load(std::memory_order_acquire); }
@@ -135,26 +145,28 @@ class ReadIndexTracker {
 
   // --- For the driver, under the core's lock ---
   void Add(ReadWaiter* waiter) { queue_.Add(waiter, clock_->MonotonicNs()); }
-  // Asks for a ReadIndex request even if no read is waiting, so that CheckFreshness keeps succeeding.
+  // Asks for a ReadIndex request even if no read is waiting, so that CheckFreshness keeps
+  // succeeding.
   void Refresh() { queue_.Refresh(); }
   bool WantsToAsk() const { return queue_.WantsToAsk(); }
-  // Asks the core for the index that new reads must see. The core must have received all due ticks, which time its
-  // lease.
+  // Asks the core for the index that new reads must see. The core must have received all due ticks,
+  // which time its lease.
   void Ask(Core& core);
   void OnAnswers(const Ready& ready);
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.
   void Publish(const Core& core, int64_t tick_base_ns, bool has_learners);
   void TakeFinished(const Core& core, FinishedReads* finished);
-  // Refuses the reads that have waited too long. `may_catch_up` is false if this node cannot apply new entries.
+  // Refuses the reads that have waited too long. `may_catch_up` is false if this node cannot apply
+  // new entries.
   void TakeExpired(bool may_catch_up, FinishedReads* finished);
   void TakeAll(FinishedReads* finished) { queue_.TakeAll(&finished->refused); }
 
  private:
-  // Value of read_until_ns_ for a sole member. Its reads check neither a lease nor the commit index, because no other
-  // node acknowledges writes.
+  // Value of read_until_ns_ for a sole member. Its reads check neither a lease nor the commit
+  // index, because no other node acknowledges writes.
   static constexpr int64_t kAlways = std::numeric_limits<int64_t>::max();
-  // Value of read_until_ns_ for a sole voter with learners. Learners reply to clients' writes too, so reads must still
-  // wait until the commit index is applied.
+  // Value of read_until_ns_ for a sole voter with learners. Learners reply to clients' writes too,
+  // so reads must still wait until the commit index is applied.
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
   const NodeOptions& options_;

@@ -17,7 +17,8 @@ namespace kiwi::raft {
 // The log positions of the other members at one moment.
 class Replicas {
  public:
-  // Returns how many members have the log up to `index`. For index 0, returns how many are connected.
+  // Returns how many members have the log up to `index`. For index 0, returns how many are
+  // connected.
   size_t With(LogIndex index) const;
 
  private:
@@ -36,19 +37,22 @@ class ReplicaProgress {
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Returns the other members' acknowledged log positions. Only the leader knows them. Other nodes report half of the
-  // voters as up to date, because at least that many replicas have every committed entry.
+  // Returns the other members' acknowledged log positions. Only the leader knows them. Other nodes
+  // report half of the voters as up to date, because at least that many replicas have every
+  // committed entry.
   Replicas Acknowledged() const;
-  // Returns the log positions that the other members have reported as synced, on their current connections.
+  // Returns the log positions that the other members have reported as synced, on their current
+  // connections.
   Replicas Synced() const KIWI_EXCLUDES(mu_);
-  // Requests the synced position of each member that is not known to have synced the log up to `wanted`.
+  // Requests the synced position of each member that is not known to have synced the log up to
+  // `wanted`.
   void AskSynced(LogIndex wanted) KIWI_EXCLUDES(mu_);
-  // Returns the index of the last committed entry that is synced on this node. If it is below `wanted`, also schedules
-  // a sync within a second, in every fsync mode.
+  // Returns the index of the last committed entry that is synced on this node. If it is below
+  // `wanted`, also schedules a sync within a second, in every fsync mode.
   LogIndex OwnSyncedIndex(LogIndex wanted);
-  // Returns true if a majority of the voters is known to have synced the log up to `index`, or if the log is not on a
-  // disk. Otherwise asks the members, so that a later call can succeed. Call before anything outside the cluster relies
-  // on an entry.
+  // Returns true if a majority of the voters is known to have synced the log up to `index`, or if
+  // the log is not on a disk. Otherwise asks the members, so that a later call can succeed. Call
+  // before anything outside the cluster relies on an entry.
   bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 

@@ -28,29 +28,31 @@ class SnapshotReader {
  public:
   virtual ~SnapshotReader() = default;
 
-  // Returns the metadata of the checkpoint being read. It may be older than the log's current snapshot, so the
-  // kSnapshot message must carry this metadata and not the log's.
+  // Returns the metadata of the checkpoint being read. It may be older than the log's current
+  // snapshot, so the kSnapshot message must carry this metadata and not the log's.
   virtual const SnapshotMeta& meta() const = 0;
-  // Returns the id of the stream, which differs for each reader. A receiver can resume only a stream with the same
-  // id.
+  // Returns the id of the stream, which differs for each reader. A receiver can resume only a
+  // stream with the same id.
   virtual uint64_t id() const = 0;
   // Returns the approximate size of the stream, to show progress.
   virtual uint64_t estimated_bytes() const = 0;
-  // Returns the chunk at `position`, which is 0 or the end of an earlier chunk. A stream is always cut into the
-  // same chunks, and an empty one ends it. Returns kInvalidArgument if no chunk begins at `position`.
+  // Returns the chunk at `position`, which is 0 or the end of an earlier chunk. A stream is always
+  // cut into the same chunks, and an empty one ends it. Returns kInvalidArgument if no chunk begins
+  // at `position`.
   virtual Result<std::string> Read(uint64_t position) = 0;
 };
 
-// Writes an incoming snapshot to disk, beside the current state. Destroying an unfinished stage removes its files.
-// After a successful Finish the log may refer to the files, so they stay until the next start, unless NotTaken was
-// called. Not thread-safe.
+// Writes an incoming snapshot to disk, beside the current state. Destroying an unfinished stage
+// removes its files. After a successful Finish the log may refer to the files, so they stay until
+// the next start, unless NotTaken was called. Not thread-safe.
 class SnapshotStage {
  public:
   virtual ~SnapshotStage() = default;
 
-  // Checks and writes the next chunk. Returns kInvalidArgument if it is not the chunk at position(), and
-  // kCorruption if it is damaged; the caller may then try again. Returns kSerialization if this release does not
-  // know the format. After other errors the stage cannot be used.
+  // Checks and writes the next chunk. Returns kInvalidArgument if it is not the chunk at
+  // position(), and kCorruption if it is damaged; the caller may then try again. Returns
+  // kSerialization if this release does not know the format. After other errors the stage cannot be
+  // used.
   virtual Status Write(std::string_view chunk) = 0;
   // Returns the position of the next chunk.
   virtual uint64_t position() const = 0;
@@ -63,12 +65,13 @@ class SnapshotStage {
   // Returns true once the last chunk is written, and only Finish remains.
   virtual bool complete() const = 0;
   // Makes the snapshot durable and checks that it would load, while the current state stays in use.
-  // It takes about as long as a restart but little memory, so call it on a thread that may wait. On an
-  // error the snapshot cannot be used, and the current state is unchanged.
+  // It takes about as long as a restart but little memory, so call it on a thread that may wait. On
+  // an error the snapshot cannot be used, and the current state is unchanged.
   virtual Status Finish() = 0;
   // Returns LogBatch::state_dir for the batch that records the snapshot. It is valid after Finish.
   virtual const std::string& state_dir() const = 0;
-  // Makes the destructor remove the snapshot's files. Call after Finish if the log will never refer to them.
+  // Makes the destructor remove the snapshot's files. Call after Finish if the log will never refer
+  // to them.
   virtual void NotTaken() {}
 };
 
@@ -93,21 +96,23 @@ class AppliedState {
   std::atomic<uint64_t> feature_level_{kBaseFeatureLevel};
 };
 
-// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far. Returns the nanoseconds
-// for which the checkpoint should pause. The checkpoint may call it again during the pause.
+// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far.
+// Returns the nanoseconds for which the checkpoint should pause. The checkpoint may call it again
+// during the pause.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class StateMachine {
  public:
   virtual ~StateMachine() = default;
 
-  // Applies a committed normal entry that has data. The node passes each entry once, in log order. Its calls are
-  // serialised, but come from different threads. If this node built the entry and still tracks it, `local` holds
-  // its proposals in the order of the records; otherwise `local` is empty.
+  // Applies a committed normal entry that has data. The node passes each entry once, in log order.
+  // Its calls are serialised, but come from different threads. If this node built the entry and
+  // still tracks it, `local` holds its proposals in the order of the records; otherwise `local` is
+  // empty.
   //
-  // Returns kBusy if the call would block and `may_block` forbids that. The next call passes the same entry, and
-  // must continue where this one stopped. Any other error means that the entry cannot be understood, and the node
-  // stops instead of diverging.
+  // Returns kBusy if the call would block and `may_block` forbids that. The next call passes the
+  // same entry, and must continue where this one stopped. Any other error means that the entry
+  // cannot be understood, and the node stops instead of diverging.
   virtual Status Apply(const Entry& entry, std::span<Proposal* const> local,
                        MayBlock may_block) = 0;
 
@@ -123,9 +128,9 @@ class StateMachine {
   virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
   virtual void ReleaseMemory(uint64_t /*bytes*/) {}
 
-  // Freezes the state at meta.index, between two entries. This is quick, but may wait for readers. Returns false,
-  // and does nothing, if it would block and `may_block` forbids that. RunCheckpoint then makes the frozen state
-  // durable on the checkpoint thread, while Apply continues.
+  // Freezes the state at meta.index, between two entries. This is quick, but may wait for readers.
+  // Returns false, and does nothing, if it would block and `may_block` forbids that. RunCheckpoint
+  // then makes the frozen state durable on the checkpoint thread, while Apply continues.
   virtual bool BeginCheckpoint(const SnapshotMeta& meta, MayBlock may_block) = 0;
   virtual Status RunCheckpoint(const CheckpointPace& pace) = 0;
   // Returns the approximate size of a checkpoint of the current state. Thread-safe.
@@ -138,15 +143,16 @@ class StateMachine {
   // --- Poison records. Optional, and serialised with Apply. Without these methods, a poison record
   // stops the node at every start. ---
 
-  // Stores rule.idle durably, and keeps `rule` to store rule.Failure() if Apply crashes or hangs. After an error the
-  // node applies nothing, and retries this call.
+  // Stores rule.idle durably, and keeps `rule` to store rule.Failure() if Apply crashes or hangs.
+  // After an error the node applies nothing, and retries this call.
   virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
   // Describes one record of the entry. `record` is its number, as in RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
   // Makes Apply skip a record of a later entry.
   virtual void SkipPoison(RecordPosition /*position*/) {}
 
-  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them. ---
+  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them.
+  // ---
 
   // Opens the last durable checkpoint for reading in chunks of at most `chunk_bytes`, or returns
   // kUnavailable if there is none. Thread-safe. The state machine must outlive the reader.
@@ -157,9 +163,10 @@ class StateMachine {
   virtual Result<std::unique_ptr<SnapshotStage>> StageSnapshot() {
     return Status(StatusCode::kUnavailable, "this state machine takes no snapshots");
   }
-  // Replaces the state with the snapshot in `stage`, which must be finished and cannot be used again. Called in place
-  // of Apply; the next entry is the one after stage.meta().index. The log has already synced the stage's meta() and
-  // state_dir() in one batch, so after a crash the node starts with the new state.
+  // Replaces the state with the snapshot in `stage`, which must be finished and cannot be used
+  // again. Called in place of Apply; the next entry is the one after stage.meta().index. The log
+  // has already synced the stage's meta() and state_dir() in one batch, so after a crash the node
+  // starts with the new state.
   //
   // A running checkpoint finishes its current chunk and returns kAborted. The old state is freed
   // before the new one is loaded. This takes as long as a restart, and reads wait meanwhile.

@@ -48,7 +48,8 @@ class SnapshotSender {
   void Begin(Message message);
   void CancelAll() { peers_.clear(); }
   void OnAck(NodeId from, std::string_view payload);
-  // Fails the current attempt. Call when the stream to the peer breaks, or the peer violates the protocol.
+  // Fails the current attempt. Call when the stream to the peer breaks, or the peer violates the
+  // protocol.
   void OnBroken(NodeId peer, const Status& why);
   // Sends at most one chunk to each peer, and checks timeouts. Returns the milliseconds until the
   // next call is needed if no ack arrives, or kForever when idle.
@@ -114,7 +115,8 @@ class SnapshotSender {
 
 namespace {
 
-// Polling interval while the transport's send queue is full, because the transport does not signal free space.
+// Polling interval while the transport's send queue is full, because the transport does not signal
+// free space.
 constexpr int64_t kLanePollMs = 2;
 
 int64_t Sooner(int64_t a, int64_t b) {
@@ -156,7 +158,8 @@ void SnapshotSender::Begin(Message message) {
 }
 
 Status SnapshotSender::Open(Outgoing* out) {
-  // Do not resume an interrupted transfer if the entries after its snapshot have been compacted since.
+  // Do not resume an interrupted transfer if the entries after its snapshot have been compacted
+  // since.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
@@ -377,7 +380,8 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   KIWI_LOG(kWarn, "cannot send a snapshot, trying again later peer={} bytes={} error=\"{}\"", peer,
            out->acked, why.ToString());
   const int64_t now_ms = NowMs();
-  // Reset the backoff after progress, unless the transfer starts over (for example because the peer's disk is full).
+  // Reset the backoff after progress, unless the transfer starts over (for example because the
+  // peer's disk is full).
   if (std::exchange(out->progressed, false) && keep == Keep::kReader) out->backoff_ms = 0;
   out->backoff_ms =
       std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);
@@ -415,12 +419,13 @@ class SnapshotReceiver {
   SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
                    SnapshotHost* host, SnapshotWire* wire, Clock* clock);
 
-  // Handles a Begin or a Chunk. After the last chunk it also checks the snapshot and passes it to the host, which may
-  // take as long as a restart.
+  // Handles a Begin or a Chunk. After the last chunk it also checks the snapshot and passes it to
+  // the host, which may take as long as a restart.
   void OnRequest(NodeId from, std::string_view payload);
   // Call when the stream from the peer breaks. The part received so far is kept for resume_ms.
   void OnBroken(NodeId peer);
-  // Refuses the current attempt, because the peer exceeded window_chunks and some of its messages were dropped.
+  // Refuses the current attempt, because the peer exceeded window_chunks and some of its messages
+  // were dropped.
   void OnOverflow(NodeId peer);
   // Drops an abandoned transfer. Returns the milliseconds until the next call is needed, or
   // kForever when idle.
@@ -435,7 +440,8 @@ class SnapshotReceiver {
     Message message;
     uint64_t estimated_bytes = 0;
     std::unique_ptr<SnapshotStage> stage;
-    // True while the sender's attempt is active. Otherwise `stage` is only kept so that a later attempt can resume.
+    // True while the sender's attempt is active. Otherwise `stage` is only kept so that a later
+    // attempt can resume.
     bool attached = false;
     bool asked_again = false;  // kAgain was sent, and the chunk has not arrived yet.
     int damaged = 0;           // consecutive damaged chunks
@@ -554,7 +560,8 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
   incoming_.heard_ms = NowMs();
   const uint64_t before = stage.position();
   if (request.position != before) {
-    // Ask only once: the chunks after a damaged one were already in flight, and all arrive at the wrong position.
+    // Ask only once: the chunks after a damaged one were already in flight, and all arrive at the
+    // wrong position.
     if (!incoming_.asked_again) AskAgain();
     return;
   }
@@ -679,10 +686,11 @@ void SnapshotReceiver::AppendProgress(std::vector<SnapshotProgress>* progress) c
 
 namespace {
 
-// Longest sleep while a transfer is active or may be resumed. The clock is polled because a test's clock may jump.
+// Longest sleep while a transfer is active or may be resumed. The clock is polled because a test's
+// clock may jump.
 constexpr int64_t kWaitMaxMs = 100;
-// Limit for one peer's queued messages: window_chunks chunks, as many again that were in flight when a damaged chunk
-// made the peer go back, and a few Begins and acks.
+// Limit for one peer's queued messages: window_chunks chunks, as many again that were in flight
+// when a damaged chunk made the peer go back, and a few Begins and acks.
 constexpr size_t kInboxWindows = 2;
 constexpr size_t kInboxSpare = 16;
 constexpr size_t kInboxSpareBytes = 64 << 10;
@@ -713,7 +721,8 @@ Status SnapshotTransfer::Start() {
 
 void SnapshotTransfer::Stop() {
   thread_.Stop();
-  // Destroy both now, because their SnapshotReader and SnapshotStage objects must not outlive the state machine.
+  // Destroy both now, because their SnapshotReader and SnapshotStage objects must not outlive the
+  // state machine.
   sender_.reset();
   receiver_.reset();
 }

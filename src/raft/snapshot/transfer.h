@@ -9,10 +9,11 @@
 //                             ◄──  Ack{position} …, or asks again for a damaged chunk
 //                             ◄──  Ack{done}: checked, durable, and accepted by the host
 //
-// The sender sends the last durable checkpoint, which may differ from the snapshot named in the core's message, and so
-// replaces the message's metadata with SnapshotReader::meta(). That checkpoint suffices, because the log is compacted
-// only up to durable checkpoints. During a transfer the node keeps the entries above LowestServedIndex(), as far as the
-// log's size limit allows. If it must drop them, the peer needs a second snapshot.
+// The sender sends the last durable checkpoint, which may differ from the snapshot named in the
+// core's message, and so replaces the message's metadata with SnapshotReader::meta(). That
+// checkpoint suffices, because the log is compacted only up to durable checkpoints. During a
+// transfer the node keeps the entries above LowestServedIndex(), as far as the log's size limit
+// allows. If it must drop them, the peer needs a second snapshot.
 //
 // An interrupted transfer is reported to the core as failed. Both ends keep their state for
 // resume_ms, and the next Send for the same peer continues from the receiver's position.
@@ -59,24 +60,27 @@ struct SnapshotTransferOptions {
   int damaged_max = 8;             // consecutive retries of one chunk
 };
 
-// The node's callbacks for SnapshotTransfer. They run on the transfer thread without the transfer's locks. They may
-// call the transfer (except Stop), and may wait briefly for the node's own locks.
+// The node's callbacks for SnapshotTransfer. They run on the transfer thread without the transfer's
+// locks. They may call the transfer (except Stop), and may wait briefly for the node's own locks.
 class SnapshotHost {
  public:
   virtual ~SnapshotHost() = default;
 
-  // Reports the outcome of a SnapshotTransfer::Send: the peer has the snapshot, or the attempt has failed.
+  // Reports the outcome of a SnapshotTransfer::Send: the peer has the snapshot, or the attempt has
+  // failed.
   virtual void ReportSnapshot(NodeId peer, bool success) = 0;
-  // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot are compacted.
+  // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot
+  // are compacted.
   virtual LogIndex FirstIndex() = 0;
-  // Hands over a received snapshot: SnapshotStage::Finish has succeeded, and message.snapshot == stage->meta(). A host
-  // that returns ok must pass `message` to the core before any later message of that leader, because the leader now
-  // continues with the following entries. An error means that the snapshot is not wanted; the sender starts a new
-  // stream next time.
+  // Hands over a received snapshot: SnapshotStage::Finish has succeeded, and message.snapshot ==
+  // stage->meta(). A host that returns ok must pass `message` to the core before any later message
+  // of that leader, because the leader now continues with the following entries. An error means
+  // that the snapshot is not wanted; the sender starts a new stream next time.
   virtual Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) = 0;
 };
 
-// The part of Transport that SnapshotTransfer uses: SendService and service_unsent. Called on the transfer thread.
+// The part of Transport that SnapshotTransfer uses: SendService and service_unsent. Called on the
+// transfer thread.
 class SnapshotWire {
  public:
   virtual ~SnapshotWire() = default;
@@ -112,12 +116,12 @@ class SnapshotTransfer {
   void Stop();
 
   // --- For any thread; none of these blocks ---
-  // Starts sending a snapshot for the core's kSnapshot message. One call of SnapshotHost::ReportSnapshot follows. If a
-  // transfer to that peer is already running, the message is ignored, unless its term is newer and it replaces the old
-  // one.
+  // Starts sending a snapshot for the core's kSnapshot message. One call of
+  // SnapshotHost::ReportSnapshot follows. If a transfer to that peer is already running, the
+  // message is ignored, unless its term is newer and it replaces the old one.
   void Send(Message message);
-  // Stops all sending without calling ReportSnapshot, and closes the checkpoints kept open for resuming. Call when this
-  // node no longer leads, or the peers have changed.
+  // Stops all sending without calling ReportSnapshot, and closes the checkpoints kept open for
+  // resuming. Call when this node no longer leads, or the peers have changed.
   void CancelSending();
   // Called by the transport's handler for snapshot messages, and for broken streams.
   void OnService(NodeId from, ServiceKind kind, std::string&& payload);
@@ -126,12 +130,12 @@ class SnapshotTransfer {
   void SetRate(uint64_t bytes_per_second);
   static constexpr uint64_t kMinBytesPerSecond = 64 << 10;
 
-  // Returns the lowest index of the snapshots being sent, or the maximum LogIndex if there is none. Their receivers
-  // will need the log's entries above it.
+  // Returns the lowest index of the snapshots being sent, or the maximum LogIndex if there is none.
+  // Their receivers will need the log's entries above it.
   LogIndex LowestServedIndex() const { return lowest_served_.load(std::memory_order_acquire); }
   std::vector<SnapshotProgress> progress() const KIWI_EXCLUDES(mu_);
-  // Returns the bytes of messages waiting for the transfer thread. If one peer has more than about twice window_chunks
-  // queued, its transfer is refused and its further messages are dropped.
+  // Returns the bytes of messages waiting for the transfer thread. If one peer has more than about
+  // twice window_chunks queued, its transfer is refused and its further messages are dropped.
   size_t queued_bytes() const KIWI_EXCLUDES(mu_);
 
  private:

@@ -13,7 +13,8 @@
 
 namespace kiwi::raft {
 
-// Identifies one attempt to send a snapshot. The sender chooses it, and the receiver repeats it in each ack.
+// Identifies one attempt to send a snapshot. The sender chooses it, and the receiver repeats it in
+// each ack.
 struct SnapshotStream {
   uint64_t id = 0;       // SnapshotReader::id()
   uint64_t attempt = 0;  // number of the sender's Begin, to recognise late answers to earlier ones

@@ -210,8 +210,9 @@ void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string 
 // --- connections ---
 
 void CallHub::OnEstablished(Link& link) {
-  // The queue has no limits, so that it never accepts a head and then refuses its body. Begin and SendReply check
-  // kCallLaneBytes instead. Bodies are not compressed, because that would delay the heartbeats on this thread.
+  // The queue has no limits, so that it never accepts a head and then refuses its body. Begin and
+  // SendReply check kCallLaneBytes instead. Bodies are not compressed, because that would delay the
+  // heartbeats on this thread.
   constexpr size_t kUnlimited = std::numeric_limits<size_t>::max();
   const SendQueueOptions queue = {.bytes_max = {kUnlimited, kUnlimited},
                                   .count_max = {kUnlimited, kUnlimited},

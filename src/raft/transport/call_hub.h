@@ -25,7 +25,8 @@
 
 namespace kiwi::raft {
 
-// All methods run on the transport's loop, except for SetCallee and Call (see Calls), StopTaking and FailRemaining.
+// All methods run on the transport's loop, except for SetCallee and Call (see Calls), StopTaking
+// and FailRemaining.
 class CallHub final : public Calls, private LinkOwner {
  public:
   // The id that both ends of a call connection use. No member has it.
@@ -43,13 +44,14 @@ class CallHub final : public Calls, private LinkOwner {
   void Pump();
   bool WantsPump() const;
   void Tick(int64_t now_ms);
-  // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the open calls; call it
-  // afterwards.
+  // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the open
+  // calls; call it afterwards.
   void StopTaking();
   void FailRemaining();
 
  private:
-  // Posts tasks to the loop until Close. Each Callee::Reply shares the mailbox, because it may outlive the hub.
+  // Posts tasks to the loop until Close. Each Callee::Reply shares the mailbox, because it may
+  // outlive the hub.
   class Mailbox {
    public:
     explicit Mailbox(net::Loop* loop) : loop_(loop) {}
@@ -67,7 +69,8 @@ class CallHub final : public Calls, private LinkOwner {
     Done done;
   };
   enum class Verdict : uint8_t { kServed, kNoCallee, kCut };
-  // Metadata of a request or reply. They are sent as a service message of their own, just before the body.
+  // Metadata of a request or reply. They are sent as a service message of their own, just before
+  // the body.
   struct Header {
     uint64_t id = 0;
     CallService service = CallService::kIdentity;
@@ -77,8 +80,8 @@ class CallHub final : public Calls, private LinkOwner {
 
     static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.verdict, h.head); }
   };
-  // A connection and its open calls. It exists from the first attempt to connect. Calls to this node itself use a
-  // channel without a link.
+  // A connection and its open calls. It exists from the first attempt to connect. Calls to this
+  // node itself use a channel without a link.
   struct Channel {
     std::string address;  // empty if the other node has dialed
     bool local = false;

@@ -1,10 +1,10 @@
 // Calls are requests with one reply each, between any nodes and tools that share a secret. They go
 // to an address, regardless of node and cluster ids. See docs/formats.md, "Between nodes".
 //
-// The first call to an address opens a connection, which stays open until it has been idle for a while. A failed
-// connection is not logged, and the next call retries at once. Requests with the same value of `bulk` keep their order,
-// and none is sent twice. Injected faults for "any node" also affect calls, except those of a node to its own announced
-// address.
+// The first call to an address opens a connection, which stays open until it has been idle for a
+// while. A failed connection is not logged, and the next call retries at once. Requests with the
+// same value of `bulk` keep their order, and none is sent twice. Injected faults for "any node"
+// also affect calls, except those of a node to its own announced address.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +17,8 @@
 
 namespace kiwi::raft {
 
-// A request or a reply. The transport interprets neither part. They are separate so that adding a small head does not
-// copy a large body.
+// A request or a reply. The transport interprets neither part. They are separate so that adding a
+// small head does not copy a large body.
 struct CallMessage {
   std::string head;
   std::string body;
@@ -34,15 +34,16 @@ struct CallRequest {
   bool bulk = false;                        // Sends the request and its reply with low priority.
   int64_t timeout_ms = 0;
   CallService service = CallService::kShards;
-  // The id of the callee, if it is a member of this node's cluster. An injected partition between this node and `peer`
-  // then fails the call.
+  // The id of the callee, if it is a member of this node's cluster. An injected partition between
+  // this node and `peer` then fails the call.
   NodeId peer = kNoNode;
 };
 
 // Serves calls. The methods run on the transport's thread, and must not wait.
 class Callee {
  public:
-  // Sends the reply. Call at most once, from any thread. Does nothing if the connection or the transport is gone.
+  // Sends the reply. Call at most once, from any thread. Does nothing if the connection or the
+  // transport is gone.
   using Reply = std::function<void(CallMessage)>;
 
   virtual ~Callee() = default;

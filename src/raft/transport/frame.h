@@ -95,8 +95,8 @@ struct SharedBytes {
   std::string_view bytes;
 };
 
-// The entries of an append message, which are encoded, split into frames, checksummed and compressed once for all
-// peers. Large payloads are sent without copying. Transport's thread only.
+// The entries of an append message, which are encoded, split into frames, checksummed and
+// compressed once for all peers. Large payloads are sent without copying. Transport's thread only.
 class EntriesBody {
  public:
   // `entries` must not be empty.
@@ -118,7 +118,8 @@ class EntriesBody {
   FramePieces MakeFrame();
 
   const BodyOptions options_;
-  // Holds() compares these fields. Keeping the Entry objects alive keeps their payload addresses from being reused.
+  // Holds() compares these fields. Keeping the Entry objects alive keeps their payload addresses
+  // from being reused.
   const Entry first_;
   const Entry last_;
   const size_t count_;
@@ -128,8 +129,8 @@ class EntriesBody {
   int incompressible_ = 0;           // frames to send uncompressed before trying again
 };
 
-// Caches the most recent EntriesBody objects. Small ones are kept for a while, so that all peers can use them. Large
-// ones are kept only while they are being sent.
+// Caches the most recent EntriesBody objects. Small ones are kept for a while, so that all peers
+// can use them. Large ones are kept only while they are being sent.
 class BodyCache {
  public:
   explicit BodyCache(const BodyOptions& options) : options_(options) {}
@@ -145,8 +146,8 @@ class BodyCache {
   size_t next_ = 0;
 };
 
-// Appends a received piece to *out, whose final size is at most `whole`. The buffer grows with the data received, in
-// large steps, so that reallocations do not stall the transport's loop.
+// Appends a received piece to *out, whose final size is at most `whole`. The buffer grows with the
+// data received, in large steps, so that reallocations do not stall the transport's loop.
 void AppendPiece(std::string_view piece, size_t whole, std::string* out);
 
 // Assembles entries from the payloads of frames.

@@ -113,7 +113,8 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
                  std::to_string(self));
 }
 
-// Handles a refusal that arrives before the listener's proof. It is unauthenticated and carries no reason text.
+// Handles a refusal that arrives before the listener's proof. It is unauthenticated and carries no
+// reason text.
 Status Handshake::ReadRefusal(const Frame& frame) const {
   if (frame.kind == static_cast<uint8_t>(Refusal::kVersion)) {
     return Refused("the peer speaks another version of the protocol than " +

@@ -2,9 +2,9 @@
 // cluster's secret before they identify themselves. The secret is never sent, and an unknown client
 // learns only that Kiwi listens here.
 //
-// A proof is an HMAC-SHA256 keyed with the secret. It covers the sender's Side, the frame type, both nonces, the id of
-// the requested node, and the frame's content. So a proof cannot be reflected to its writer, replayed on another
-// connection, or relayed to another node.
+// A proof is an HMAC-SHA256 keyed with the secret. It covers the sender's Side, the frame type,
+// both nonces, the id of the requested node, and the frame's content. So a proof cannot be
+// reflected to its writer, replayed on another connection, or relayed to another node.
 #pragma once
 
 #include <cstddef>

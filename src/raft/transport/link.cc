@@ -18,7 +18,8 @@
 namespace kiwi::raft {
 namespace {
 
-// TCP_NOTSENT_LOWAT: limits the unsent data in the kernel, because a heartbeat cannot overtake them.
+// TCP_NOTSENT_LOWAT: limits the unsent data in the kernel, because a heartbeat cannot overtake
+// them.
 constexpr int kNotSentLowWater = 256 << 10;
 
 // An injected fault holds at most this many pings and pongs of a link, and drops further ones.
@@ -133,8 +134,9 @@ void Link::Tick(int64_t now_ms) {
   const uint64_t taken = written_ - connection_->unsent_bytes();
   if (taken != taken_by_socket_) {
     taken_by_socket_ = taken;
-    // If the socket takes data while more are waiting, the peer is alive: the buffer for a silent peer would stay full.
-    // Without waiting data, progress proves nothing, because the few bytes of a ping always fit.
+    // If the socket takes data while more are waiting, the peer is alive: the buffer for a silent
+    // peer would stay full. Without waiting data, progress proves nothing, because the few bytes of
+    // a ping always fit.
     if (established_ && connection_->unsent_bytes() > 0) alive_ms_ = now_ms;
   }
   if (!established_) return TickHandshake(now_ms);
@@ -148,7 +150,8 @@ void Link::Tick(int64_t now_ms) {
   ReleaseProbes();
 }
 
-// A handshake that an injected partition has stalled gets twice the timeout, and is closed when the partition ends.
+// A handshake that an injected partition has stalled gets twice the timeout, and is closed when the
+// partition ends.
 void Link::TickHandshake(int64_t now_ms) {
   const bool healed = stalled_ && !options_.faults->Separated(options_.self, peer_);
   if (healed || now_ms - born_ms_ > options_.handshake_timeout_ms * (stalled_ ? 2 : 1)) {
@@ -163,7 +166,8 @@ bool Link::Cut(NodeId from, NodeId to) const {
   return options_.faults != nullptr && options_.faults->Partitioned(from, to);
 }
 
-// As with TCP, an injected partition delays pings and pongs instead of dropping them. SendWindow needs every pong.
+// As with TCP, an injected partition delays pings and pongs instead of dropping them. SendWindow
+// needs every pong.
 bool Link::HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                      DelayLine<Probe>* line) {
   if (options_.faults == nullptr) return false;
@@ -190,8 +194,8 @@ void Link::OnInput(net::Connection& connection) {
   const size_t arrived = connection.input().data().size();
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
-  // LoginThrottle suspends the connection to delay the answer to a proof. Parse no frames meanwhile, because the
-  // reaction to one would reveal early whether the proof was right.
+  // LoginThrottle suspends the connection to delay the answer to a proof. Parse no frames
+  // meanwhile, because the reaction to one would reveal early whether the proof was right.
   while (!down_ && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;
@@ -294,8 +298,8 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   return {};
 }
 
-// Sends a refusal, and returns `reason` as an error. Handshake::Write omits its text if the dialer has not proven that
-// it knows the secret.
+// Sends a refusal, and returns `reason` as an error. Handshake::Write omits its text if the dialer
+// has not proven that it knows the secret.
 Status Link::Refuse(Refusal refusal, const Status& reason) {
   const size_t room = kHandshakeBytesMax - Handshake::kMacBytes;
   WriteHandshake(FrameType::kRefuse, static_cast<uint8_t>(refusal),
@@ -419,7 +423,8 @@ void Link::Down(LinkError error, const Status& reason) {
 }
 
 void Link::OnClosed(net::Connection& /*connection*/, const Status& reason) {
-  // Add a hint to the error, because a peer that rejects this node's TLS settings can only close the connection.
+  // Add a hint to the error, because a peer that rejects this node's TLS settings can only close
+  // the connection.
   if (!down_ && dialed_ && !established_) {
     const char* const hint = encrypted() ? " during the handshake; the peer may find that this "
                                            "certificate is not a node's: check "
@@ -489,8 +494,8 @@ bool LinkSecurity::Permits(bool dialed, bool encrypted) const {
 
 bool LinkSecurity::IsNode(const tls::Session& session) const {
   const std::vector<std::string> names = store_.current()->policy.node_names;
-  // Without tls.node-names, only the secret distinguishes nodes from clients, so accept a certificate only if no secret
-  // is empty.
+  // Without tls.node-names, only the secret distinguishes nodes from clients, so accept a
+  // certificate only if no secret is empty.
   if (names.empty()) return std::ranges::none_of(options_.secrets, &std::string::empty);
   return std::ranges::any_of(names, [&](const std::string& name) { return session.PeerIs(name); });
 }

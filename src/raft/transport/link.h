@@ -27,8 +27,8 @@ namespace kiwi::raft {
 
 class Link;
 
-// Counters of a peer. The transport's loop writes them, except that any thread may count a dropped message. Any thread
-// may read them.
+// Counters of a peer. The transport's loop writes them, except that any thread may count a dropped
+// message. Any thread may read them.
 struct PeerCounters {
   std::atomic<int64_t> rtt_us{-1}, last_contact_ms{-1}, connected_since_ms{-1};
   std::atomic<uint64_t> bytes_sent{0}, bytes_received{0}, messages_sent{0}, messages_received{0},
@@ -40,14 +40,16 @@ struct PeerCounters {
 class LinkOwner {
  public:
   virtual ~LinkOwner() = default;
-  // Returns the identity that this node sends to the peer. Called once both ends have proven that they know the secret.
+  // Returns the identity that this node sends to the peer. Called once both ends have proven that
+  // they know the secret.
   virtual PeerIdentity Introduce(const Link& link) = 0;
   // Receives the peer's identity. An error refuses the connection with that reason.
   virtual Status OnIntroduced(Link& link, const PeerIdentity& peer) = 0;
   virtual void OnEstablished(Link& link) = 0;
   virtual void OnLinkMessage(Link& link, Message&& message) = 0;
   virtual void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) = 0;
-  // Reports that the link is closed. Called once, inside Link::Close or by the loop. Only OnLinkGone follows.
+  // Reports that the link is closed. Called once, inside Link::Close or by the loop. Only
+  // OnLinkGone follows.
   virtual void OnLinkDown(Link& link, LinkError error, const Status& reason) = 0;
   virtual void OnLinkGone(Link& link) = 0;  // the last callback: destroy the link
 };
@@ -70,8 +72,8 @@ class Link final : public net::Connection::Handler {
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
-  // stream() and peer() return the values agreed in the handshake. Until then, a dialed link returns those that it
-  // requests.
+  // stream() and peer() return the values agreed in the handshake. Until then, a dialed link
+  // returns those that it requests.
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
   // Empty until the handshake has completed.
@@ -82,7 +84,8 @@ class Link final : public net::Connection::Handler {
   Refusal told() const { return told_; }
   const std::string& address() const { return address_; }
 
-  // Sets the refusal code to send to the peer. Call from LinkOwner::OnIntroduced before returning an error.
+  // Sets the refusal code to send to the peer. Call from LinkOwner::OnIntroduced before returning
+  // an error.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
   // SetOwner and SetQueue are called from LinkOwner::OnEstablished.
   void SetOwner(LinkOwner* owner) { owner_ = owner; }
@@ -90,7 +93,8 @@ class Link final : public net::Connection::Handler {
   const std::shared_ptr<SendQueue>& queue() const { return queue_; }
   void SetCounters(std::shared_ptr<PeerCounters> counters) { counters_ = std::move(counters); }
 
-  // Reserves `bytes` for the next service message in `lane`, so that its buffer is not reallocated while it arrives.
+  // Reserves `bytes` for the next service message in `lane`, so that its buffer is not reallocated
+  // while it arrives.
   void ExpectService(Lane lane, size_t bytes) {
     lanes_[static_cast<size_t>(lane)].payload.reserve(bytes);
   }
@@ -137,11 +141,12 @@ class Link final : public net::Connection::Handler {
   void Deliver(Message&& message);
   void WriteFrame(FrameType type, std::string_view payload, uint8_t kind = 0);
   void WriteHandshake(FrameType type, uint8_t kind = 0, std::string_view content = {});
-  // `mark` comes from SendWindow::TakeMark, and the pong returns it. With 0, the ping measures the round-trip time.
+  // `mark` comes from SendWindow::TakeMark, and the pong returns it. With 0, the ping measures the
+  // round-trip time.
   void WritePing(uint64_t mark);
   void SendProbe(FrameType type, std::string_view payload);
-  // If an injected fault delays or blocks traffic from `from` to `to`, puts the ping or pong into `line` and returns
-  // true.
+  // If an injected fault delays or blocks traffic from `from` to `to`, puts the ping or pong into
+  // `line` and returns true.
   bool HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                  DelayLine<Probe>* line);
   bool Cut(NodeId from, NodeId to) const;

@@ -22,7 +22,8 @@ size_t BytesOf(const Message& message) {
 
 }  // namespace
 
-// All appends use the low lane, even empty ones, because the receiver would reject an append that overtook another.
+// All appends use the low lane, even empty ones, because the receiver would reject an append that
+// overtook another.
 Lane SendQueue::LaneOf(const Message& message) {
   return message.type == MessageType::kAppend || message.type == MessageType::kSnapshot
              ? Lane::kLow
@@ -139,8 +140,8 @@ size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* 
     }
   }
   size_t done_count = 0;
-  // Count the written bytes here instead of rereading unsent_bytes(). A closing connection discards its output, so this
-  // loop would otherwise run for as long as the queue is refilled.
+  // Count the written bytes here instead of rereading unsent_bytes(). A closing connection discards
+  // its output, so this loop would otherwise run for as long as the queue is refilled.
   size_t handed = connection.unsent_bytes();
   while (handed < backlog) {
     const auto next = [&](Lane lane) { return Open(lane, *window) && Next(lane); };

@@ -1,6 +1,6 @@
-// Messages waiting to be sent on one connection, in two FIFO queues (lanes) of different priority. Any thread adds
-// messages; the transport's loop sends their frames. The high lane goes first, but after each megabyte one frame of the
-// low lane is sent.
+// Messages waiting to be sent on one connection, in two FIFO queues (lanes) of different priority.
+// Any thread adds messages; the transport's loop sends their frames. The high lane goes first, but
+// after each megabyte one frame of the low lane is sent.
 #pragma once
 
 #include <algorithm>
@@ -24,14 +24,15 @@
 
 namespace kiwi::raft {
 
-// Holds messages that an injected fault delays. They keep their order unless the fault reorders them. Not thread-safe.
+// Holds messages that an injected fault delays. They keep their order unless the fault reorders
+// them. Not thread-safe.
 template <typename T>
 class DelayLine {
  public:
   bool empty() const { return held_.empty(); }
   size_t size() const { return held_.size(); }
-  // Returns true if a message with this verdict must be passed to Push: it is delayed, or must not overtake a delayed
-  // one.
+  // Returns true if a message with this verdict must be passed to Push: it is delayed, or must not
+  // overtake a delayed one.
   bool Wants(const fault::LinkVerdict& verdict) const {
     return verdict.delay_ms > 0 || in_order_ > 0;
   }
@@ -72,22 +73,23 @@ class DelayLine {
   int64_t last_due_ns_ = 0;
 };
 
-// Limits the bytes that were sent, but that the peer has not processed yet. It counts them uncompressed, because
-// compressed data can expand a thousandfold on the peer, and a heartbeat must wait for all of it. Used only by the
-// loop.
+// Limits the bytes that were sent, but that the peer has not processed yet. It counts them
+// uncompressed, because compressed data can expand a thousandfold on the peer, and a heartbeat must
+// wait for all of it. Used only by the loop.
 class SendWindow {
  public:
   explicit SendWindow(size_t bytes_max) : bytes_max_(bytes_max) {}
 
   bool Full() const { return sent_ - answered_ >= bytes_max_; }
   void Sent(size_t bytes) { sent_ += bytes; }
-  // Returns the total of sent bytes, once per quarter of the window, and otherwise 0. The caller sends this mark in a
-  // ping, and passes it to Answered when the pong returns it.
+  // Returns the total of sent bytes, once per quarter of the window, and otherwise 0. The caller
+  // sends this mark in a ping, and passes it to Answered when the pong returns it.
   uint64_t TakeMark() {
     if (sent_ - marked_ < bytes_max_ / 4) return 0;
     return marked_ = sent_;
   }
-  // Records that the peer has processed `bytes` in total. Values above the last TakeMark result are clamped.
+  // Records that the peer has processed `bytes` in total. Values above the last TakeMark result are
+  // clamped.
   void Answered(uint64_t bytes) { answered_ = std::max(answered_, std::min(bytes, marked_)); }
 
  private:
@@ -102,7 +104,8 @@ enum class Lane : uint8_t { kHigh = 0, kLow = 1 };
 struct SendQueueOptions {
   // Limits per lane. An empty lane accepts one item of any size.
   size_t bytes_max[2] = {64 << 20, 64 << 20};
-  // If false, the high lane is sent even while the SendWindow is full, so that heartbeats and votes are not held up.
+  // If false, the high lane is sent even while the SendWindow is full, so that heartbeats and votes
+  // are not held up.
   bool window_for_high = false;
   size_t count_max[2] = {1 << 20, 1 << 20};
   BodyOptions body;
@@ -110,7 +113,8 @@ struct SendQueueOptions {
 
 class SendQueue {
  public:
-  // `bodies` belongs to the loop and must outlive the queue. It may be null if the queue carries no Raft messages.
+  // `bodies` belongs to the loop and must outlive the queue. It may be null if the queue carries no
+  // Raft messages.
   SendQueue(const SendQueueOptions& options, BodyCache* bodies)
       : options_(options), bodies_(bodies) {}
 

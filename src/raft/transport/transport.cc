@@ -56,7 +56,8 @@ class Peer {
     a.disk_id = address.disk_id;
     return a == address;
   }
-  // Returns true if `log` is the disk id that the cluster expects of this peer, or if it expects none.
+  // Returns true if `log` is the disk id that the cluster expects of this peer, or if it expects
+  // none.
   bool Accepts(uint64_t log) const {
     const uint64_t known = disk_id.load(std::memory_order_acquire);
     return known == 0 || known == log;
@@ -501,8 +502,8 @@ std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->ref
 
 namespace {
 
-// Maximum number of incoming messages per link that an injected fault may delay. Beyond it, Raft messages are dropped
-// and a service stream breaks.
+// Maximum number of incoming messages per link that an injected fault may delay. Beyond it, Raft
+// messages are dropped and a service stream breaks.
 constexpr size_t kHeldMax = 65536;
 
 }  // namespace
@@ -519,7 +520,8 @@ bool Transport::Impl::EndIteration() {
   }
   calls_.Pump();
   ReportUnreachablePeers();
-  // A socket that accepts all output at once triggers no OnDrained, so AfterOutput checks for more frames to send.
+  // A socket that accepts all output at once triggers no OnDrained, so AfterOutput checks for more
+  // frames to send.
   loop_.AfterOutput([this] { AfterOutput(); });
   return false;
 }
@@ -659,7 +661,8 @@ void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
 }
 
 void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
-  // Drop messages from a peer's disk that the cluster has just replaced. Its link closes only in the next iteration.
+  // Drop messages from a peer's disk that the cluster has just replaced. Its link closes only in
+  // the next iteration.
   const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
   if (peer != nullptr && !peer->Accepts(link.identity().disk_id)) return;
   if (!faults_.active() && held_count_ == 0) {
@@ -1013,7 +1016,8 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
              "reason=\"{}\"",
              link.peer(), link.address(), StreamName(link.stream()), reason.message());
   }
-  // OnUnreachable promises that everything received on the peer's stream has been delivered, which holds here.
+  // OnUnreachable promises that everything received on the peer's stream has been delivered, which
+  // holds here.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
   if (record.peer != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());
@@ -1081,8 +1085,9 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
-  // The peer expects another disk id for this node, so their data come from different histories of the cluster.
-  // Neither can tell which is current, so refuse without telling the peer that it was removed.
+  // The peer expects another disk id for this node, so their data come from different histories of
+  // the cluster. Neither can tell which is current, so refuse without telling the peer that it was
+  // removed.
   if (peer.knows != 0 && peer.knows != options_.disk_id) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
   }

@@ -50,7 +50,8 @@ struct PeerAddress {
   bool operator==(const PeerAddress&) const = default;
 };
 
-// A node's description of itself, sent in the handshake once the other side has proven that it knows the secret.
+// A node's description of itself, sent in the handshake once the other side has proven that it
+// knows the secret.
 struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
@@ -69,8 +70,8 @@ struct PeerIdentity {
   bool operator==(const PeerIdentity&) const = default;
 };
 
-// Kind of a service message. Users of the transport define the kinds; the transport looks only at the bits
-// kServiceReply and kServiceBulk.
+// Kind of a service message. Users of the transport define the kinds; the transport looks only at
+// the bits kServiceReply and kServiceBulk.
 using ServiceKind = uint8_t;
 // The message is a reply and returns on the stream that the peer opened. Without this bit it is a
 // request and uses the stream that this node opened.
@@ -85,8 +86,9 @@ struct TransportOptions {
   uint64_t disk_id = 0;        // of this node's log
   std::string announced_host;  // address of this node for other nodes
   int announced_port = 0;
-  // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node connects with the first
-  // and accepts all, so that the secret can be changed while the cluster runs. Empty: no secret is needed.
+  // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node
+  // connects with the first and accepts all, so that the secret can be changed while the cluster
+  // runs. Empty: no secret is needed.
   std::vector<std::string> secrets;
   std::string bind = "127.0.0.1";  // numeric, "*" or "::*"; empty: does not listen
   int port = 0;                    // 0: any free port, see port()
@@ -96,8 +98,8 @@ struct TransportOptions {
   size_t compress_min_bytes = 64 << 10;
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
   size_t socket_backlog_bytes = 512 << 10;
-  // Limit for the uncompressed bytes of entries and service messages that a peer has not processed yet. A heartbeat
-  // waits for no more than this, however well the data compress.
+  // Limit for the uncompressed bytes of entries and service messages that a peer has not processed
+  // yet. A heartbeat waits for no more than this, however well the data compress.
   size_t window_bytes = 4 << 20;
 
   // Limits per peer. An empty lane accepts one message of any size.
@@ -110,11 +112,13 @@ struct TransportOptions {
   int64_t handshake_timeout_ms = 3000;
   int64_t backoff_min_ms = 20;
   int64_t backoff_max_ms = 1000;  // The backoff doubles up to this, with 25 % jitter.
-  // After this many consecutive failures the circuit breaker opens: the peer is dialled only every backoff_max_ms.
+  // After this many consecutive failures the circuit breaker opens: the peer is dialled only every
+  // backoff_max_ms.
   int breaker_failures = 5;
   int64_t ping_interval_ms = 500;  // on an established connection
   int64_t link_timeout_ms = 5000;  // A connection without progress for this long is closed.
-  // Limit for accepted connections. At the limit, a new connection evicts one that has not completed its handshake.
+  // Limit for accepted connections. At the limit, a new connection evicts one that has not
+  // completed its handshake.
   size_t incoming_max = 64;
   // Calls (calls.h) have at most this many connections in each direction, beside those of members.
   size_t call_links_max = 1024;
@@ -143,11 +147,12 @@ class TransportHandler {
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
   // Reports that this node's service stream to the peer is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
-  // A peer refused this node because the cluster has removed it, or has replaced its disk. Called for each
-  // refusal.
+  // A peer refused this node because the cluster has removed it, or has replaced its disk. Called
+  // for each refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
-  // Reports a node that has identified itself with this node's cluster id and generation, on a dialed or an accepted
-  // connection. It is still refused afterwards if SetPeers does not list it, or lists another disk id.
+  // Reports a node that has identified itself with this node's cluster id and generation, on a
+  // dialed or an accepted connection. It is still refused afterwards if SetPeers does not list it,
+  // or lists another disk id.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
 
@@ -204,8 +209,9 @@ class Transport {
   int port() const;  // port that it listens on, after Start; 0: none
 
   // --- For any thread, also before Start ---
-  // Sets the cluster id and Membership::generation that a peer must share to connect as a member. With cluster id 0,
-  // the initial value, the transport carries only calls. A change closes the connections of all members.
+  // Sets the cluster id and Membership::generation that a peer must share to connect as a member.
+  // With cluster id 0, the initial value, the transport carries only calls. A change closes the
+  // connections of all members.
   void SetGroup(uint64_t cluster_id, uint64_t generation);
   // Replaces the table of peers; this node itself is ignored. Closes connections to nodes that are
   // missing or have a new address. Missing ids up to `last_id` belong to removed nodes, which are
@@ -216,12 +222,12 @@ class Transport {
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
   // full; then OnUnreachable follows.
   void Send(Message message);
-  // Queues a service message. If it returns ok, the message arrives in order with those of the same priority, or
-  // OnServiceDown follows. Otherwise it was not sent: kBusy (the queue is full), kNetwork (no such stream is
-  // connected), kInvalidArgument (longer than max_message_bytes).
+  // Queues a service message. If it returns ok, the message arrives in order with those of the same
+  // priority, or OnServiceDown follows. Otherwise it was not sent: kBusy (the queue is full),
+  // kNetwork (no such stream is connected), kInvalidArgument (longer than max_message_bytes).
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
-  // Returns the bytes queued for `to` in the lane that `kind` uses, so that a sender can pace itself. Returns 0 if the
-  // stream is not connected.
+  // Returns the bytes queued for `to` in the lane that `kind` uses, so that a sender can pace
+  // itself. Returns 0 if the stream is not connected.
   size_t service_unsent(NodeId to, ServiceKind kind) const;
   // Returns the interface for calling any node by its address.
   Calls& calls();

@@ -55,13 +55,14 @@ void Defragmenter::Tick(int64_t period_ns) {
   if (percent_ != 0) task_.Schedule();
 }
 
-// Ends a pass over the keyspace, and records how much waste remains because some allocations cannot be moved.
+// Ends a pass over the keyspace, and records how much waste remains because some allocations cannot
+// be moved.
 void Defragmenter::EndWalk() {
   const int64_t wasted = WastedBytes(ReadAllocator());
   MutexLock lock(mu_);
   const int64_t before = std::exchange(walk_wasted_, -1);
-  // If the pass freed less than 1/32 of the waste, treat the rest as unmovable, so that passes do not repeat in
-  // vain.
+  // If the pass freed less than 1/32 of the waste, treat the rest as unmovable, so that passes do
+  // not repeat in vain.
   unmovable_wasted_ =
       wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
   budget_ns_ = 0;

@@ -1,5 +1,5 @@
-// Implements activedefrag: moves keys and values out of sparse slabs, so that the allocator can return those
-// to the system. It changes no data, so each node does it on its own.
+// Implements activedefrag: moves keys and values out of sparse slabs, so that the allocator can
+// return those to the system. It changes no data, so each node does it on its own.
 #pragma once
 
 #include <atomic>
@@ -18,8 +18,8 @@ namespace kiwi::memory {
 // Thread-safe. No method blocks.
 class Defragmenter {
  public:
-  // The options active-defrag-*. threshold_* is in percent of the allocated memory, and cycle_* in percent of a
-  // core.
+  // The options active-defrag-*. threshold_* is in percent of the allocated memory, and cycle_* in
+  // percent of a core.
   struct Options {
     bool enabled = false;
     int64_t ignore_bytes = 0;
@@ -33,8 +33,8 @@ class Defragmenter {
   Defragmenter(request::Engine* engine, scheduler::PriorityChannel* channel, Clock* clock);
 
   void SetOptions(const Options& options) KIWI_EXCLUDES(mu_);
-  // If enough memory is wasted, lets a worker defragment for part of the next `period_ns`. Always call it from the
-  // same thread.
+  // If enough memory is wasted, lets a worker defragment for part of the next `period_ns`. Always
+  // call it from the same thread.
   void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
 
   // Returns the current share of a core in percent.
@@ -54,8 +54,8 @@ class Defragmenter {
   Options options_ KIWI_GUARDED_BY(mu_);
   // Wasted bytes at the start of the current pass over the keyspace, or -1 between passes.
   int64_t walk_wasted_ KIWI_GUARDED_BY(mu_) = -1;
-  // Wasted bytes that the last pass over the keyspace could not free, or 0. The next pass starts only when the
-  // waste exceeds this by 1/8.
+  // Wasted bytes that the last pass over the keyspace could not free, or 0. The next pass starts
+  // only when the waste exceeds this by 1/8.
   int64_t unmovable_wasted_ KIWI_GUARDED_BY(mu_) = 0;
   keyspace::DefragCursor cursor_;  // Only the task uses it.
   std::atomic<int64_t> budget_ns_{0};

@@ -14,8 +14,8 @@
 namespace kiwi::memory {
 namespace {
 
-// Maximum number of expired keys and fields per round, so that a round delays clients by a few milliseconds at
-// most.
+// Maximum number of expired keys and fields per round, so that a round delays clients by a few
+// milliseconds at most.
 constexpr size_t kRoundSize = 8192;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
@@ -35,7 +35,8 @@ uint64_t BytesOf(keyspace::Keyspace& keyspace,
   return bytes;
 }
 
-// Returns the fraction of the stripe's keys with a TTL that are listed in `expired`. The caller holds the stripe.
+// Returns the fraction of the stripe's keys with a TTL that are listed in `expired`. The caller
+// holds the stripe.
 double StaleShare(keyspace::Keyspace& keyspace, int stripe,
                   std::span<const keyspace::Keyspace::ExpiredKey> expired) {
   const auto keys = std::ranges::count_if(expired, [](const auto& key) { return key.fields == 0; });
@@ -45,12 +46,13 @@ double StaleShare(keyspace::Keyspace& keyspace, int stripe,
 
 }  // namespace
 
-// One round of removals. Each proposed write holds a reference, so the destructor runs, and may schedule the next
-// round, when the last write is applied or has failed.
+// One round of removals. Each proposed write holds a reference, so the destructor runs, and may
+// schedule the next round, when the last write is applied or has failed.
 struct Reclaimer::Round {
   explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
   ~Round() {
-    // Continue only if this round removed something. Otherwise another round would only fill the log.
+    // Continue only if this round removed something. Otherwise another round would only fill the
+    // log.
     if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
   }
 

@@ -1,8 +1,8 @@
-// Removes expired keys and fields, evicts keys before writes reach maxmemory, and drops abandoned uploads
-// (docs/decisions/024-eviction.md). The removals go through the log, so all nodes agree.
+// Removes expired keys and fields, evicts keys before writes reach maxmemory, and drops abandoned
+// uploads (docs/decisions/024-eviction.md). The removals go through the log, so all nodes agree.
 //
-// The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work remains, the next
-// round begins as soon as the last one is applied.
+// The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work
+// remains, the next round begins as soon as the last one is applied.
 #pragma once
 
 #include <atomic>
@@ -30,7 +30,8 @@ class Reclaimer {
 
   // Begins a round on the leader, unless one is under way. Call it ten times a second.
   void Tick();
-  // Starts an eviction round on a worker. Call it when an admitted write brings the memory near maxmemory.
+  // Starts an eviction round on a worker. Call it when an admitted write brings the memory near
+  // maxmemory.
   void Wake();
   void SetActiveExpire(bool on) { expires_ = on; }
   void AddStats(metrics::Report& out) const;
@@ -40,9 +41,11 @@ class Reclaimer {
   using RoundRef = std::shared_ptr<Round>;
 
   void Run();
-  // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may remain.
+  // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may
+  // remain.
   bool Expire(const RoundRef& round);
-  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. Moves the key names out.
+  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. Moves
+  // the key names out.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
   // Proposes as many writes as the expired fields of these hashes need.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);

@@ -56,7 +56,8 @@ AllocatorStats ReadAllocator() {
 }
 
 void* MoveIfSparse(void* block, size_t size) {
-  // MALLOCX_TCACHE_NONE: bypass the thread cache, which would reuse the freed blocks of the sparse slabs.
+  // MALLOCX_TCACHE_NONE: bypass the thread cache, which would reuse the freed blocks of the sparse
+  // slabs.
   constexpr int kNoThreadCache = 1 << 8;
   struct {
     size_t free_regions;
@@ -93,7 +94,8 @@ std::string ReadAllocatorReport() {
 
 namespace {
 
-// Lowers *limit to the smallest value of `file` in the cgroup `group` and its ancestors. "max" means no limit.
+// Lowers *limit to the smallest value of `file` in the cgroup `group` and its ancestors. "max"
+// means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
   for (;; group = storage::ParentPath(group)) {

@@ -18,8 +18,8 @@ struct AllocatorStats {
 AllocatorStats ReadAllocator();
 // Returns the allocator's human-readable report, or an empty string if it has none.
 std::string ReadAllocatorReport();
-// Moves a malloc block to a new allocation if its jemalloc slab is less than three quarters full. Returns the
-// block's address, new or unchanged.
+// Moves a malloc block to a new allocation if its jemalloc slab is less than three quarters full.
+// Returns the block's address, new or unchanged.
 void* MoveIfSparse(void* block, size_t size);
 // Starts the allocator's background threads again, which a forked process has lost.
 void RestartAllocatorThreads();
@@ -28,10 +28,12 @@ void RestartAllocatorThreads();
 uint64_t ResidentBytes();
 // Returns the size of the machine's RAM.
 uint64_t PhysicalBytes();
-// Returns how much RAM the machine can give to processes without swapping, or nullopt if that is unknown.
+// Returns how much RAM the machine can give to processes without swapping, or nullopt if that is
+// unknown.
 std::optional<uint64_t> AvailableBytes();
-// Returns the lowest memory limit of this process's control group and its ancestors, in bytes, or nullopt if
-// there is none. Containers and systemd units set such limits. /proc and /sys are looked up below `root`.
+// Returns the lowest memory limit of this process's control group and its ancestors, in bytes, or
+// nullopt if there is none. Containers and systemd units set such limits. /proc and /sys are looked
+// up below `root`.
 std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
 
 }  // namespace kiwi::memory

@@ -1,8 +1,8 @@
 // Wraps OpenSSL's primitives for encryption at rest (docs/decisions/057). A master key wraps
 // data keys with AES-256-KW (RFC 3394). A data key encrypts records with AES-256-GCM.
 //
-// No nonce repeats under one key: only a Sealer encrypts, it draws a new random data key, and its nonces count
-// its records. A data key that was read from the disk can only decrypt.
+// No nonce repeats under one key: only a Sealer encrypts, it draws a new random data key, and its
+// nonces count its records. A data key that was read from the disk can only decrypt.
 #pragma once
 
 #include <array>
@@ -44,8 +44,8 @@ struct SecretKey {
 };
 
 struct MasterKey {
-  // Parses 64 hexadecimal digits. Returns kConfig for any other text, which the message does not quote because it is
-  // secret.
+  // Parses 64 hexadecimal digits. Returns kConfig for any other text, which the message does not
+  // quote because it is secret.
   static Result<MasterKey> Parse(std::string_view hex);
   // Returns the data key in `wrapped`. Returns kCorruption if those bytes were changed.
   Result<SecretKey> Unwrap(std::string_view wrapped) const;
@@ -66,12 +66,13 @@ class Sealer {
   static Result<std::unique_ptr<Sealer>> Create(const MasterKey& master);
 
   KeyId master_id() const { return master_id_; }
-  // To decrypt a record, a reader needs wrapped_key(), and the value of next_number() before that record's Seal.
+  // To decrypt a record, a reader needs wrapped_key(), and the value of next_number() before that
+  // record's Seal.
   std::string_view wrapped_key() const { return wrapped_key_; }
   uint64_t next_number() const { return next_number_; }
 
-  // Appends the ciphertext and its tag to `out`. The tag also covers `associated`, which is not stored. Every call
-  // increments next_number(), even if it fails.
+  // Appends the ciphertext and its tag to `out`. The tag also covers `associated`, which is not
+  // stored. Every call increments next_number(), even if it fails.
   Status Seal(std::string_view associated, std::string_view plain, std::string* out);
 
  private:
@@ -88,8 +89,8 @@ class Unsealer {
  public:
   static Result<std::unique_ptr<Unsealer>> Create(const SecretKey& data_key);
 
-  // Replaces `plain` by the record's contents. Returns kCorruption, and empties `plain`, unless `number`,
-  // `associated` and `sealed` match one call of Seal.
+  // Replaces `plain` by the record's contents. Returns kCorruption, and empties `plain`, unless
+  // `number`, `associated` and `sealed` match one call of Seal.
   Status Unseal(uint64_t number, std::string_view associated, std::string_view sealed,
                 std::string* plain);
 

@@ -78,7 +78,8 @@ Result<std::string> KeyFile::Read(std::string_view suffix) const {
   if (!Exists(source.file)) return std::string();
   KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
   KIWI_RETURN_IF_ERROR(ListKeys(text).status().WithContext(source.Describe()));
-  // Sync now, because an interrupted edit may have left the file unsynced, and Store skips text that is unchanged.
+  // Sync now, because an interrupted edit may have left the file unsynced, and Store skips text
+  // that is unchanged.
   KIWI_RETURN_IF_ERROR(SyncForeignFile(source.file));
   return text;
 }
@@ -118,7 +119,8 @@ Status KeyFile::PutLast(std::string_view keys) {
 }
 
 Status KeyFile::Retire(const std::vector<KeyId>& retired) {
-  // Do not copy the key "none" to the retired file, so that restoring old keys cannot re-enable unencrypted data.
+  // Do not copy the key "none" to the retired file, so that restoring old keys cannot re-enable
+  // unencrypted data.
   if (const std::string secrets = WithoutKeys(TextOf(retired), {kNoKey}); !secrets.empty())
     KIWI_RETURN_IF_ERROR(
         Store(kRetiredSuffix, WithKeysLast(retired_text_, secrets), &retired_text_));

@@ -1,5 +1,5 @@
-// Edits a key file (docs/decisions/078). No edit destroys a key: a retired one moves to a second file, which no
-// node reads. Each edit is atomic, is durable at return, and keeps the comments.
+// Edits a key file (docs/decisions/078). No edit destroys a key: a retired one moves to a second
+// file, which no node reads. Each edit is atomic, is durable at return, and keeps the comments.
 #pragma once
 
 #include <memory>
@@ -20,13 +20,15 @@ Result<std::string> DrawMasterKey();
 // Holds a lock against other editors for its lifetime. Not thread-safe.
 class KeyFile {
  public:
-  // A missing file has no keys. Returns kConfig if the key file or its ".retired" file is unreadable or invalid.
+  // A missing file has no keys. Returns kConfig if the key file or its ".retired" file is
+  // unreadable or invalid.
   static Result<KeyFile> Open(const std::string& path);
 
   // Return the ids of the active and of the retired keys, in file order and without duplicates.
   std::vector<KeyId> ids() const;
   std::vector<KeyId> retired_ids() const;
-  // Returns one line of key text for each id in `wanted` that the file has, in the order of `wanted`.
+  // Returns one line of key text for each id in `wanted` that the file has, in the order of
+  // `wanted`.
   std::string TextOf(const std::vector<KeyId>& wanted) const;
 
   // Puts the keys listed in `keys` at the front of the file, adding those that it lacks.

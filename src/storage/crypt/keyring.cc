@@ -67,9 +67,9 @@ Result<std::string> ReadKeyFile(const std::string& path, KeyDeadline deadline) {
   return text;
 }
 
-// Starts a shell in a process group of its own, without the server's descriptors and signal settings. The command may
-// hold a secret, so it is passed in the environment, and not in the arguments, which every user of the machine can
-// read.
+// Starts a shell in a process group of its own, without the server's descriptors and signal
+// settings. The command may hold a secret, so it is passed in the environment, and not in the
+// arguments, which every user of the machine can read.
 Result<pid_t> SpawnShell(const std::string& command, int output) {
   posix_spawn_file_actions_t actions;
   posix_spawn_file_actions_init(&actions);

@@ -27,10 +27,11 @@ struct KeySource {
   int64_t timeout_ms = 10'000;
 
   bool empty() const { return file.empty() && command.empty(); }
-  // Describes the source for error messages. Does not show the command, which may contain credentials.
+  // Describes the source for error messages. Does not show the command, which may contain
+  // credentials.
   std::string Describe() const;
-  // Returns the key text. Waits at most timeout_ms for a command or a pipe, and gives up soon after another thread
-  // sets *cancelled. All errors are kConfig.
+  // Returns the key text. Waits at most timeout_ms for a command or a pipe, and gives up soon after
+  // another thread sets *cancelled. All errors are kConfig.
   Result<std::string> Fetch(const std::atomic<bool>* cancelled = nullptr) const;
 };
 
@@ -51,12 +52,12 @@ class Keyring {
   static std::shared_ptr<Keyring> Plain();
   // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
-  // Fetches and parses the keys without syncing their file. Use them only to decrypt, because a crash could
-  // still lose them. See KeySource::Fetch for `cancelled`.
+  // Fetches and parses the keys without syncing their file. Use them only to decrypt, because a
+  // crash could still lose them. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
-  // Fetches the keys and makes their file durable, because data are only as durable as their key. An empty source
-  // gives Plain().
+  // Fetches the keys and makes their file durable, because data are only as durable as their key.
+  // An empty source gives Plain().
   static Result<std::shared_ptr<Keyring>> Load(const KeySource& source);
 
   const KeySource& source() const { return source_; }
@@ -68,14 +69,14 @@ class Keyring {
 
   // Returns kConfig, with advice for the operator, unless the keyring has all of these keys.
   Status CheckHas(const std::vector<KeyId>& needed) const;
-  // Replaces the keys with those of `other`, but retains the old keys whose ids are in `kept`. Existing sealers and
-  // unwrapped data keys remain valid. Calls must not overlap.
+  // Replaces the keys with those of `other`, but retains the old keys whose ids are in `kept`.
+  // Existing sealers and unwrapped data keys remain valid. Calls must not overlap.
   void Replace(const Keyring& other, const std::vector<KeyId>& kept = {}) KIWI_EXCLUDES(mu_);
 
   // Returns a sealer under the current key, or null if that is "none".
   Result<std::unique_ptr<Sealer>> NewSealer() const KIWI_EXCLUDES(mu_);
-  // Decrypts a Sealer::wrapped_key(), and returns the data key. Returns kConfig if its master key is missing, and
-  // kCorruption if the bytes were changed.
+  // Decrypts a Sealer::wrapped_key(), and returns the data key. Returns kConfig if its master key
+  // is missing, and kCorruption if the bytes were changed.
   Result<SecretKey> Unwrap(std::string_view wrapped) const KIWI_EXCLUDES(mu_);
 
  private:

@@ -19,7 +19,8 @@ constexpr size_t kWrappedKeyOffset = kSealedMagic.size() + sizeof(kSealedVersion
 constexpr size_t kBindingOffset = kWrappedKeyOffset + kWrappedKeyBytes;
 constexpr size_t kSealedHeaderBytes =
     kBindingOffset + sizeof(FileRole) + sizeof(uint64_t) + kCrcBytes;
-// A file is encrypted in pieces of this size. The last piece is always shorter, which makes truncation detectable.
+// A file is encrypted in pieces of this size. The last piece is always shorter, which makes
+// truncation detectable.
 constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
 constexpr char kTextName[] = "text";
@@ -41,7 +42,8 @@ bool TakeCrc(uint64_t seed, std::string_view* bytes) {
 // Returns nullopt if the file is not encrypted.
 Result<std::optional<std::string>> ReadSealedHeader(const FileReader& file) {
   Result<std::string> header = file.ReadUpTo(0, kSealedHeaderBytes);
-  // Report any read error as kCorruption, because storage engines report a damaged table as a generic I/O error.
+  // Report any read error as kCorruption, because storage engines report a damaged table as a
+  // generic I/O error.
   if (!header.ok()) return Status(StatusCode::kCorruption, std::string(header.status().message()));
   if (!header->starts_with(kSealedMagic)) return std::optional<std::string>();
   if (std::string_view in = *header; in.size() != kSealedHeaderBytes || !TakeCrc(0, &in))
@@ -149,7 +151,8 @@ class SealedReader final : public FileReader {
   SealedReader(std::unique_ptr<FileReader> file, std::string header, const SecretKey& key)
       : file_(std::move(file)), header_(std::move(header)), key_(key) {}
 
-  // Sets size_ by decrypting the last piece, which also detects truncation. Call this before any other method.
+  // Sets size_ by decrypting the last piece, which also detects truncation. Call this before any
+  // other method.
   Status ReadSize() {
     const uint64_t last = LastPiece(*file_);
     KIWI_ASSIGN_OR_RETURN(const std::string plain, ReadPieces(last, last));
@@ -238,7 +241,8 @@ class SealedFiles final : public Files {
   const Binding binding_;
 };
 
-// Writes `bytes` to `in`, and reads them back from `out`. Both are the same files, but only one applies encryption.
+// Writes `bytes` to `in`, and reads them back from `out`. Both are the same files, but only one
+// applies encryption.
 Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileWriter> writer, in.Create(kTextName));
   KIWI_RETURN_IF_ERROR(writer->Append(bytes));

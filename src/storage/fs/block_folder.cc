@@ -19,7 +19,8 @@ namespace {
 
 // Suffix of files that are being created.
 constexpr char kUnfinished[] = ".new";
-// A new file is zeroed and synced in pieces of this size, so that it delays the log's own writes only briefly.
+// A new file is zeroed and synced in pieces of this size, so that it delays the log's own writes
+// only briefly.
 constexpr size_t kFillBytes = size_t{1} << 20;
 
 Status RefusedAfterError(const std::string& path) {
@@ -72,8 +73,8 @@ class SystemBlockFile final : public BlockFile {
     return {};
   }
 
-  // Syncs are serialized, because the kernel reports a failure to only one fdatasync. A concurrent one would seem to
-  // succeed.
+  // Syncs are serialized, because the kernel reports a failure to only one fdatasync. A concurrent
+  // one would seem to succeed.
   Status Sync() override {
     MutexLock lock(sync_mu_);
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
@@ -180,7 +181,8 @@ class UnfinishedFile {
   bool finished_ = false;
 };
 
-// Probes for O_DIRECT with a real write, because some file systems accept the flag and then refuse the write.
+// Probes for O_DIRECT with a real write, because some file systems accept the flag and then refuse
+// the write.
 bool TakesDirectWrites(const std::string& folder) {
   const std::string path = folder + "/direct" + kUnfinished;
   const int fd =

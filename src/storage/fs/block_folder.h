@@ -1,7 +1,7 @@
-// Files of fixed size that are overwritten in place, block by block: for a log whose writes must become durable
-// quickly. A file's disk blocks are allocated and written in advance, so a write changes no metadata of the file
-// system. Where the file system supports direct I/O, a durable write is one pwrite (O_DIRECT with O_DSYNC);
-// elsewhere it is a write and an fdatasync.
+// Files of fixed size that are overwritten in place, block by block: for a log whose writes must
+// become durable quickly. A file's disk blocks are allocated and written in advance, so a write
+// changes no metadata of the file system. Where the file system supports direct I/O, a durable
+// write is one pwrite (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
 #pragma once
 
 #include <cstddef>
@@ -30,7 +30,8 @@ class BlockBuffer {
   char* data() { return bytes_.get(); }
   const char* data() const { return bytes_.get(); }
   size_t size() const { return size_; }
-  // Reallocates the buffer with at least `size` bytes. Keeps the first `kept` bytes; the rest is undefined.
+  // Reallocates the buffer with at least `size` bytes. Keeps the first `kept` bytes; the rest is
+  // undefined.
   void Resize(size_t size, size_t kept);
 
  private:
@@ -66,8 +67,8 @@ class BlockFolder {
   virtual Result<std::vector<std::string>> List() const = 0;
   // Makes the names of all files durable.
   virtual Status Sync() = 0;
-  // Creates a file of zeros, which is durable with its name at return. An error or a killed process may
-  // leave a complete file whose name is not durable.
+  // Creates a file of zeros, which is durable with its name at return. An error or a killed process
+  // may leave a complete file whose name is not durable.
   virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                                     Blocks blocks) = 0;
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;
@@ -77,7 +78,8 @@ class BlockFolder {
   virtual std::string_view SyncMethod() const = 0;
 };
 
-// The folder must exist. `fault_fs` may be null; otherwise it must outlive the folder and its files.
+// The folder must exist. `fault_fs` may be null; otherwise it must outlive the folder and its
+// files.
 Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path,
                                                      FaultInjectionFs* fault_fs);
 

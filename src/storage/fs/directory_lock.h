@@ -44,7 +44,8 @@ class FolderWatch {
   std::string folder_;
   std::string lock_file_;
   uint64_t device_ = 0;
-  // Inode of the lock file, so that an emptied folder is detected too. 0 if the folder is not watched.
+  // Inode of the lock file, so that an emptied folder is detected too. 0 if the folder is not
+  // watched.
   uint64_t inode_ = 0;
 };
 

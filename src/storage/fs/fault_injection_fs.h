@@ -7,10 +7,10 @@
 //   - Creating, renaming or deleting a file happens only in memory until its directory is synced.
 //     Then the operations are applied to the real directory, in order.
 //
-// So the real directory always contains exactly what would survive a power failure. Killing the process loses all
-// unsynced data, and Crash() does the same within the process. The real files are never fsynced. Outside tests, this
-// class serves only as an in-memory overlay: with LieAboutAllSyncs it writes nothing, which lets an engine open on a
-// full disk (managed_backend.h).
+// So the real directory always contains exactly what would survive a power failure. Killing the
+// process loses all unsynced data, and Crash() does the same within the process. The real files are
+// never fsynced. Outside tests, this class serves only as an in-memory overlay: with
+// LieAboutAllSyncs it writes nothing, which lets an engine open on a full disk (managed_backend.h).
 //
 // A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds, and
 // leaves zeros or the old contents in their place. New directories are created at once.
@@ -35,8 +35,8 @@ namespace kiwi::storage {
 
 // --- faults ---
 //
-// The faults of a FaultInjectionFs. Thread-safe. Counts such as `nth` start at the call that sets the fault.
-// A value of 0, an empty string or "off" ends a fault.
+// The faults of a FaultInjectionFs. Thread-safe. Counts such as `nth` start at the call that sets
+// the fault. A value of 0, an empty string or "off" ends a fault.
 
 class FileFaults {
  public:
@@ -68,7 +68,8 @@ class FileFaults {
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
 
-  // Returns the outcome of the next sync of `path`, for the FaultInjectionFs. Sleeps first if SlowSyncs is set.
+  // Returns the outcome of the next sync of `path`, for the FaultInjectionFs. Sleeps first if
+  // SlowSyncs is set.
   SyncOutcome BeforeSync(std::string_view path);
   // Returns how many of `bytes` still fit under LimitSpace, and counts them as used.
   uint64_t TakeSpace(uint64_t bytes);
@@ -109,13 +110,13 @@ class FaultInjectionFs {
   FileFaults& faults() { return faults_; }
 
   enum class Tails { kDrop, kTear };
-  // Simulates a power failure, which drops all data that are not durable. With kTear, a random prefix of each file's
-  // unsynced tail and a random subset of its overwritten sectors survive. All existing handles and sessions get
-  // errors from now on; see session().
+  // Simulates a power failure, which drops all data that are not durable. With kTear, a random
+  // prefix of each file's unsynced tail and a random subset of its overwritten sectors survive. All
+  // existing handles and sessions get errors from now on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
-  // Returns a number that changes with each Crash. Users read it once and pass it to every call, so that objects from
-  // before a crash get errors.
+  // Returns a number that changes with each Crash. Users read it once and pass it to every call, so
+  // that objects from before a crash get errors.
   uint64_t session() const;
 
   class Node;

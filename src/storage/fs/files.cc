@@ -56,7 +56,8 @@ class SystemWriter final : public FileWriter {
     written_ += std::ssize(bytes);
     return WriteAll(fd_.get(), bytes, path_);
   }
-  // Remembers the first failure: the kernel reports it only once, so a later sync could succeed although data are lost.
+  // Remembers the first failure: the kernel reports it only once, so a later sync could succeed
+  // although data are lost.
   Status Sync() override {
     if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = FileError("sync", path_);
     if (failure_.ok()) synced_ = written_;
@@ -81,7 +82,8 @@ class SystemReader final : public FileReader {
     if (fd_.get() >= 0)
       size_ = static_cast<uint64_t>(std::max<off_t>(0, lseek(fd_.get(), 0, SEEK_END)));
   }
-  // Takes a shared lock, which keeps GradualUnlink from truncating the file. Returns false if it is doing so already.
+  // Takes a shared lock, which keeps GradualUnlink from truncating the file. Returns false if it is
+  // doing so already.
   bool Lock() const { return flock(fd_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK; }
   bool opened() const { return fd_.get() >= 0; }
 

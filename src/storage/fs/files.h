@@ -1,5 +1,6 @@
-// An interface to the files of one directory, for data that are written from start to end and then replace an older
-// file. It is implemented on the operating system's files, on a FaultInjectionFs (tests), and in memory.
+// An interface to the files of one directory, for data that are written from start to end and then
+// replace an older file. It is implemented on the operating system's files, on a FaultInjectionFs
+// (tests), and in memory.
 #pragma once
 
 #include <cstdint>
@@ -53,14 +54,15 @@ class Files {
   virtual void DropCache(const std::string& /*name*/) {}
 };
 
-// Creates the directory if it is missing. `fault_fs` may be null; otherwise it must outlive the result.
+// Creates the directory if it is missing. `fault_fs` may be null; otherwise it must outlive the
+// result.
 Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs);
 std::unique_ptr<Files> OpenMemoryFiles();
 
 // --- the directory of a database ---
 
-// Accesses a database's files directly, for checks before its engine opens them or after it fails. Uses `fault_fs`
-// unless that is null. Short-lived and not thread-safe.
+// Accesses a database's files directly, for checks before its engine opens them or after it fails.
+// Uses `fault_fs` unless that is null. Short-lived and not thread-safe.
 class DiskFiles {
  public:
   DiskFiles(std::string directory, FaultInjectionFs* fault_fs);

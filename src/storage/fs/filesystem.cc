@@ -27,8 +27,8 @@ Status ToStatus(const std::error_code& error, std::string_view what, const std::
   return FileError(what, path);
 }
 
-// Like FileError, but maps kNotFound to kIo, because callers take kNotFound to mean that a file to be read is
-// missing.
+// Like FileError, but maps kNotFound to kIo, because callers take kNotFound to mean that a file to
+// be read is missing.
 Status WriteError(std::string_view what, const std::string& path) {
   const Status error = FileError(what, path);
   return error.code() == StatusCode::kNotFound
@@ -64,7 +64,8 @@ bool IsNamed(int fd, const std::string& path) {
          opened.st_dev == named.st_dev && opened.st_ino == named.st_ino;
 }
 
-// Calls `sync` (fsync or syncfs) on the path. Succeeds if the file system is read-only or does not support the call.
+// Calls `sync` (fsync or syncfs) on the path. Succeeds if the file system is read-only or does not
+// support the call.
 Status SyncIfWritable(const std::string& path, int (*sync)(int)) {
   const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   const bool done = fd.get() >= 0 &&
@@ -177,7 +178,8 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path) {
 
 Status CreateDirectories(const std::string& path) {
   if (IsDirectory(path)) {
-    // Ignore errors: the directory or its parent may belong to another user, or lie on a read-only mount.
+    // Ignore errors: the directory or its parent may belong to another user, or lie on a read-only
+    // mount.
     (void)SyncDirectory(path);
     (void)SyncDirectory(path + "/..");
     return {};
@@ -208,7 +210,8 @@ Status SyncDirectory(const std::string& path) {
   return ConfirmSync(path);
 }
 
-// Removing an absent attribute changes nothing, but makes ext4 start a transaction, which fails after an abort.
+// Removing an absent attribute changes nothing, but makes ext4 start a transaction, which fails
+// after an abort.
 Status ConfirmSync(const std::string& directory) {
   const bool failed =
       removexattr(directory.c_str(), "user.kiwi.absent") != 0 && (errno == EIO || errno == EROFS);
@@ -220,8 +223,8 @@ Status SyncForeignFile(const std::string& path) {
   if (!IsRegularFile(path)) return {};
   KIWI_RETURN_IF_ERROR(SyncIfWritable(path, fsync));
   for (const std::string& parent : {ParentPath(CanonicalPath(path)), ParentPath(path)}) {
-    // A directory with secrets may be searchable but not readable. It cannot be opened then, so sync the whole file
-    // system.
+    // A directory with secrets may be searchable but not readable. It cannot be opened then, so
+    // sync the whole file system.
     const bool readable = access(parent.c_str(), R_OK) == 0;
     KIWI_RETURN_IF_ERROR(readable ? SyncIfWritable(parent, fsync) : SyncIfWritable(path, syncfs));
   }
@@ -308,7 +311,8 @@ Status NewFile::CopyAccess(const std::string& model) {
   struct stat wanted{};
   if (stat(model.c_str(), &wanted) != 0) return errno == ENOENT ? Status() : failure();
   const Status owned = fchown(fd, wanted.st_uid, wanted.st_gid) == 0 ? Status() : failure();
-  // If the group cannot be kept, drop the group permissions, so that they do not pass to another group.
+  // If the group cannot be kept, drop the group permissions, so that they do not pass to another
+  // group.
   if (!owned.ok() && fchown(fd, static_cast<uid_t>(-1), wanted.st_gid) != 0) {
     return fchmod(fd, wanted.st_mode & (S_IRWXU | S_IRWXO)) == 0 ? owned : failure();
   }
@@ -323,8 +327,9 @@ Status NewFile::CopyAccess(const std::string& model) {
   return fchmod(fd, wanted.st_mode & ACCESSPERMS) == 0 ? owned : failure();
 }
 
-// Creates and locks the partial file. The lock is shared, because SystemReader (files.cc) takes a shared lock too. An
-// existing partial file is removed instead of reused, because it may be a link, or another process may have it open.
+// Creates and locks the partial file. The lock is shared, because SystemReader (files.cc) takes a
+// shared lock too. An existing partial file is removed instead of reused, because it may be a link,
+// or another process may have it open.
 Status NewFile::CreatePartial() {
   constexpr int kFlags = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
   for (;;) {
@@ -353,8 +358,8 @@ Status NewFile::Commit() {
   if (replaces_) {
     if (rename(from, to) != 0) return WriteError("replace", path_);
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
-    // Fall back to link(2) on a file system without RENAME_NOREPLACE. It cannot be the default, because others lack
-    // hard links.
+    // Fall back to link(2) on a file system without RENAME_NOREPLACE. It cannot be the default,
+    // because others lack hard links.
     if (errno == EEXIST || link(from, to) != 0) {
       return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
     }

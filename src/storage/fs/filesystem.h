@@ -1,11 +1,14 @@
-// The operating system's files and directories, by path. Code outside this folder must create, rename and remove them
-// through these functions (utils/check.py), so that two rules of durability are implemented only here:
+// The operating system's files and directories, by path. Code outside this folder must create,
+// rename and remove them through these functions (utils/check.py), so that two rules of durability
+// are implemented only here:
 //
 //   - A function that changes a name has made the change durable when it returns.
 //   - A process may be killed between a change and its sync. Its successor sees the change although
-//     a power cut could still undo it, so it calls CreateDirectories before it relies on a directory.
+//     a power cut could still undo it, so it calls CreateDirectories before it relies on a
+//     directory.
 //
-// All functions are thread-safe and wait for the disk. Errors name the path: kNotFound, kNoSpace, kIo.
+// All functions are thread-safe and wait for the disk. Errors name the path: kNotFound, kNoSpace,
+// kIo.
 #pragma once
 
 #include <cerrno>
@@ -46,7 +49,8 @@ Status WriteAll(int fd, std::string_view bytes, const std::string& path);
 // As dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes do not count.
 std::string ParentPath(const std::string& path);
 std::string FileName(const std::string& path);
-// Makes the path absolute, and drops "." and redundant slashes. Keeps "..", whose meaning depends on symbolic links.
+// Makes the path absolute, and drops "." and redundant slashes. Keeps "..", whose meaning depends
+// on symbolic links.
 std::string AbsolutePath(const std::string& path);
 // Resolves the links in the part of the path that exists. Returns `path` after an error.
 std::string CanonicalPath(const std::string& path);
@@ -76,18 +80,20 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path);
 Status CreateDirectories(const std::string& path);
 // Creates a private directory whose path is `prefix` and six random characters. Not durable.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
-// Checks that the directory is writable, and creates it if needed. Creates a temporary file in it, because permissions
-// do not reveal a read-only mount.
+// Checks that the directory is writable, and creates it if needed. Creates a temporary file in it,
+// because permissions do not reveal a read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
-// Returns kIo if a change in `directory` may not be durable although its sync has succeeded. If ext4 aborts its journal
-// just before a sync, it drops new names, sizes and extents, and still reports success. Call this before a write is
-// acknowledged, unless SyncDirectory follows. Usually takes microseconds, but may wait for the journal.
+// Returns kIo if a change in `directory` may not be durable although its sync has succeeded. If
+// ext4 aborts its journal just before a sync, it drops new names, sizes and extents, and still
+// reports success. Call this before a write is acknowledged, unless SyncDirectory follows. Usually
+// takes microseconds, but may wait for the journal.
 Status ConfirmSync(const std::string& directory);
-// Makes the contents and the name of a file durable that another program has written. Tolerates pipes, symbolic links
-// and read-only mounts.
+// Makes the contents and the name of a file durable that another program has written. Tolerates
+// pipes, symbolic links and read-only mounts.
 Status SyncForeignFile(const std::string& path);
-// Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is closed.
+// Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is
+// closed.
 Status LockDirectory(const std::string& path, Descriptor* lock);
 
 // Removes a file, or a directory with its contents. Ok if there is none. Follows no link.
@@ -136,8 +142,8 @@ class NewFile {
   Descriptor fd_;  // The locked partial file, or -1.
 };
 
-// Both write a whole file atomically, as a NewFile. CreateFile fails if it exists. ReplaceFile replaces it, and keeps
-// its access rights as far as possible.
+// Both write a whole file atomically, as a NewFile. CreateFile fails if it exists. ReplaceFile
+// replaces it, and keeps its access rights as far as possible.
 Status CreateFile(const std::string& path, std::string_view content);
 Status ReplaceFile(const std::string& path, std::string_view content);
 

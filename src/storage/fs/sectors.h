@@ -1,6 +1,6 @@
-// A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes atomically.
-// Each sector ends with a mark that identifies the stream, and with its own checksum. So a reader can tell
-// two cases apart, which a checksum per record could not:
+// A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes
+// atomically. Each sector ends with a mark that identifies the stream, and with its own checksum.
+// So a reader can tell two cases apart, which a checksum per record could not:
 //
 //   torn write   every sector is intact, but some are old or belong to another stream
 //   damage       a sector fails its checksum
@@ -29,7 +29,8 @@ inline constexpr size_t kBlockContentBytes = kBlockBytes / kSectorBytes * kSecto
 constexpr uint64_t FileOffset(uint64_t position) {
   return position / kSectorContentBytes * kSectorBytes + position % kSectorContentBytes;
 }
-// ContentBytes returns how many bytes of the stream fit in a file. FileBytes returns the file size that a stream needs.
+// ContentBytes returns how many bytes of the stream fit in a file. FileBytes returns the file size
+// that a stream needs.
 constexpr uint64_t ContentBytes(uint64_t file_bytes) {
   return file_bytes / kSectorBytes * kSectorContentBytes;
 }

@@ -41,8 +41,8 @@ struct BackendOptions {
   std::string path;              // its directory, created if missing; not used by memory
   Profile profile = Profile::kState;
 
-  // Maximum memory for unflushed writes. A Raft log causes little I/O while it is smaller than a third of this: most of
-  // its entries are then deleted before they are written to a table.
+  // Maximum memory for unflushed writes. A Raft log causes little I/O while it is smaller than a
+  // third of this: most of its entries are then deleted before they are written to a table.
   size_t write_buffer_bytes = size_t{64} << 20;
   size_t block_cache_bytes = size_t{16} << 20;
   int max_open_files = 256;
@@ -124,9 +124,9 @@ class Backend {
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;
   virtual std::unique_ptr<const Snapshot> GetSnapshot() const = 0;
   virtual Stats GetStats() const = 0;
-  // Makes the backend accept writes again, after checking that the disk is writable. Call once the cause of an error is
-  // gone (for example, there is space again). Failed writes are not retried. If Resume returns an error, the backend
-  // keeps refusing writes.
+  // Makes the backend accept writes again, after checking that the disk is writable. Call once the
+  // cause of an error is gone (for example, there is space again). Failed writes are not retried.
+  // If Resume returns an error, the backend keeps refusing writes.
   virtual Status Resume() = 0;
   virtual std::string_view Name() const = 0;
 };

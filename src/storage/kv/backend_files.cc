@@ -70,8 +70,8 @@ class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
 
 constexpr size_t kFileRowBytes = 128 << 10;
 constexpr uint64_t kUnsyncedRowsMax = 16;
-// Key of the file's size, which is written last. It sorts after all row keys, so keys arrive in order and the engine
-// never has to merge tables.
+// Key of the file's size, which is written last. It sorts after all row keys, so keys arrive in
+// order and the engine never has to merge tables.
 constexpr std::string_view kFileSizeKey = "size";
 
 std::string FileRowKey(uint64_t number) {
@@ -338,8 +338,9 @@ class BackendFiles final : public Files {
     return links_->Replace(kUnfinishedLinkName, name);
   }
 
-  // Removes the databases that no link names, such as those left by a crash. The links must be durable.
-  // OpenBackendFiles does not call this, because there a damaged link would cause its intact database to be deleted.
+  // Removes the databases that no link names, such as those left by a crash. The links must be
+  // durable. OpenBackendFiles does not call this, because there a damaged link would cause its
+  // intact database to be deleted.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;
     for (std::string& name : NamesIn(options_.path)) {

@@ -14,12 +14,13 @@
 namespace kiwi::storage {
 
 // Opens the files in `options.path`, which is created if it is missing. New files use the engine
-// `options.name`. Existing ones are read with the engine that wrote them, and plain files as they are.
-// Only a synced file can be read. Opening a file writes to its database.
+// `options.name`. Existing ones are read with the engine that wrote them, and plain files as they
+// are. Only a synced file can be read. Opening a file writes to its database.
 Result<std::unique_ptr<Files>> OpenBackendFiles(const BackendOptions& options);
 
 // Returns the name of the folder that holds the contents of the file `name`, or an empty string if
-// that is a plain file. `directory` must come from OpenFiles. Returns kCorruption for a damaged link.
+// that is a plain file. `directory` must come from OpenFiles. Returns kCorruption for a damaged
+// link.
 Result<std::string> DatabaseFolderOf(const Files& directory, const std::string& name);
 
 }  // namespace kiwi::storage

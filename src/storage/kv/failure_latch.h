@@ -1,5 +1,5 @@
-// Remembers the first failed write or sync of a backend, so that all later writes can be refused. Thread-safe; ok()
-// costs one atomic load.
+// Remembers the first failed write or sync of a backend, so that all later writes can be refused.
+// Thread-safe; ok() costs one atomic load.
 #pragma once
 
 #include <atomic>

@@ -28,8 +28,8 @@ class ClosedIterator final : public Iterator {
   Status status() const override { return ClosedError(); }
 };
 
-// The snapshot that GetSnapshot returns while the engine is closed. Its View makes Resume() fail while it exists,
-// because a reopened engine could not use it.
+// The snapshot that GetSnapshot returns while the engine is closed. Its View makes Resume() fail
+// while it exists, because a reopened engine could not use it.
 class ClosedSnapshot final : public Snapshot {
  public:
   explicit ClosedSnapshot(std::atomic<int>* views) : view_(views) {}
@@ -38,7 +38,8 @@ class ClosedSnapshot final : public Snapshot {
   View view_;
 };
 
-// Checks that the disk has room to open the engine, which rewrites its write-ahead logs and creates small files.
+// Checks that the disk has room to open the engine, which rewrites its write-ahead logs and creates
+// small files.
 Status CheckSpaceToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
@@ -65,8 +66,8 @@ Result<std::unique_ptr<Backend>> ManagedBackend::Open(const EngineKind& kind,
 
 ManagedBackend::~ManagedBackend() {
   KIWI_CHECK(views_ == 0, "a backend outlives its snapshots and iterators");
-  // An empty write stores the last sync note (wal_order.h). Without it, damage to the last writes would pass for a torn
-  // write.
+  // An empty write stores the last sync note (wal_order.h). Without it, damage to the last writes
+  // would pass for a torn write.
   if (options_.profile == Profile::kLog && failure_.ok() && engine_ && watch_->Check().ok()) {
     (void)engine_->Write({.sync = true}, kind_.new_batch().get());
   }
@@ -165,14 +166,16 @@ Status ManagedBackend::Resume() {
   if (views_ != 0) {
     return {StatusCode::kBusy, "cannot resume while iterators or snapshots are open"};
   }
-  // Refuse if the folder was deleted or replaced, because the engine would open it as an empty database.
+  // Refuse if the folder was deleted or replaced, because the engine would open it as an empty
+  // database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
   const bool full = engine_ && failure_.Get().code() == StatusCode::kNoSpace;
   KIWI_RETURN_IF_ERROR(CheckSpaceToOpen(DiskFiles(options_.path, options_.fault_fs),
                                         full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
-  // Retry the compaction that found the disk full. Opening has flushed the deletions, so it may need less room.
+  // Retry the compaction that found the disk full. Opening has flushed the deletions, so it may
+  // need less room.
   if (failure_.ok() && compaction_due_.exchange(false)) return failure_.Record(engine_->Compact());
   return failure_.Get();
 }

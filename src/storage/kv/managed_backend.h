@@ -6,8 +6,9 @@
 // opens it again. The engine then reads and checks its files, and writes the data to new files with
 // new syncs.
 //
-// An engine writes when it opens. If the disk is too full for that, it is opened on a FaultInjectionFs that keeps all
-// changes in memory, and the backend counts as failed until Resume().
+// An engine writes when it opens. If the disk is too full for that, it is opened on a
+// FaultInjectionFs that keeps all changes in memory, and the backend counts as failed until
+// Resume().
 #pragma once
 
 #include <atomic>
@@ -28,8 +29,8 @@ namespace kiwi::storage {
 
 // --- engines ---
 
-// Counts itself in *views. Every iterator and snapshot holds one, because their engine must not be closed while they
-// exist.
+// Counts itself in *views. Every iterator and snapshot holds one, because their engine must not be
+// closed while they exist.
 class View {
  public:
   explicit View(std::atomic<int>* views) : views_(views) { views_->fetch_add(1); }
@@ -91,8 +92,8 @@ inline bool SaysLocked(std::string_view message) {
          message.find("lock ") != std::string_view::npos;
 }
 
-// Detects a full disk by the error's text: LevelDB has no code for it, and RocksDB loses the code when it wraps an
-// error.
+// Detects a full disk by the error's text: LevelDB has no code for it, and RocksDB loses the code
+// when it wraps an error.
 inline bool SaysNoSpace(std::string_view message) {
   return message.find("No space left on device") != std::string_view::npos;
 }
@@ -130,7 +131,8 @@ class ManagedBackend final : public Backend {
       : kind_(kind), options_(options) {}
   // Opens the engine. Sets failure_ if it cannot write, and resets it otherwise.
   Status OpenEngine() KIWI_REQUIRES(gate_);
-  // Records the result of a flush or compaction in failure_. After kNoSpace, the next Resume() compacts again.
+  // Records the result of a flush or compaction in failure_. After kNoSpace, the next Resume()
+  // compacts again.
   Status RecordCleanup(Status status);
 
   const EngineKind kind_;

@@ -143,7 +143,8 @@ class Store {
     return nullptr;
   }
 
-  // Stores a new version of the key at `it`; null deletes it. May erase `it`, and returns its successor.
+  // Stores a new version of the key at `it`; null deletes it. May erase `it`, and returns its
+  // successor.
   Map::iterator Set(Map::iterator it, Value value) KIWI_REQUIRES(mu_) {
     Versions& versions = it->second;
     if (versions.empty()) bytes_ += it->first.size();

@@ -99,8 +99,8 @@ size_t EndOfInvalid(std::string_view file, size_t at) {
   return end;
 }
 
-// Returns the offset of a part of the record at `at` that is all zeros up to the end of its sector or of the record.
-// A power failure may have kept that sector from reaching the disk.
+// Returns the offset of a part of the record at `at` that is all zeros up to the end of its sector
+// or of the record. A power failure may have kept that sector from reaching the disk.
 std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   if (at + kHeader > file.size()) return std::nullopt;
   const size_t end = EndOfInvalid(file, at);
@@ -233,7 +233,8 @@ void ManifestSummary::Take(std::string_view record) {
       case kMaxColumnFamily:
         more = GetVarint(&record, &number);
         break;
-      // Stop at an unknown field that cannot be skipped. Such fields, for example tables, come last and are not needed.
+      // Stop at an unknown field that cannot be skipped. Such fields, for example tables, come last
+      // and are not needed.
       default:
         more = (tag & kSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
     }
@@ -342,8 +343,8 @@ Status CheckDatabase(const DiskFiles& files, const std::vector<std::string>& nam
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(current));
   const LogScan scan =
       ScanLog(bytes, std::string::npos, [&](std::string_view record) { summary->Take(record); });
-  // Truncate the MANIFEST before an unwritten sector if the write-ahead logs hold all writes since the remaining edits.
-  // The engine itself checks that the tables exist.
+  // Truncate the MANIFEST before an unwritten sector if the write-ahead logs hold all writes since
+  // the remaining edits. The engine itself checks that the tables exist.
   if (scan.gap && scan.valid_end != 0) {
     const Result<bool> logged = CheckWals(files, wals, *summary);
     if (logged.ok() && *logged) return files.Cut(current, scan.valid_end);

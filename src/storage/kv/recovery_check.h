@@ -41,12 +41,13 @@ struct LogScan {
   uint64_t valid_end = 0;  // end of the last complete record
   uint64_t offset = 0;     // start of the incomplete write or of the damage
   std::string what;        // description for the error message
-  // Set if the invalid record at `offset` contains zeros that look like an unwritten sector: their offset in the file.
+  // Set if the invalid record at `offset` contains zeros that look like an unwritten sector: their
+  // offset in the file.
   std::optional<uint64_t> gap;
 };
 
-// Scans an append-only log file. Calls `visit` with each complete record, assembled from its pieces and truncated to
-// `prefix` bytes.
+// Scans an append-only log file. Calls `visit` with each complete record, assembled from its pieces
+// and truncated to `prefix` bytes.
 LogScan ScanLog(std::string_view file, size_t prefix, FunctionRef<void(std::string_view)> visit);
 
 // --- the MANIFEST ---
@@ -58,7 +59,8 @@ struct ManifestSummary {
   // Writes up to this sequence number need not be in the logs.
   uint64_t last_sequence = 0;
 
-  // Updates the summary from one MANIFEST record (a version edit). Call it for all records, in order.
+  // Updates the summary from one MANIFEST record (a version edit). Call it for all records, in
+  // order.
   void Take(std::string_view record);
 };
 

@@ -9,7 +9,8 @@
 namespace kiwi::storage {
 namespace {
 
-// A sync note includes its log file's number, because the write that carries it may go to the next log file.
+// A sync note includes its log file's number, because the write that carries it may go to the next
+// log file.
 std::string SyncNotePrefix(uint64_t number) {
   std::string prefix = "\x01synced";
   PutBigEndian(&prefix, number);

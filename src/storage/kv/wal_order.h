@@ -4,9 +4,10 @@
 // the old one is only in memory. With this order, all log files but the last must be complete when
 // a database is opened. The cost is one sync per memtable.
 //
-// Within the last file, a power failure may keep any pages that were not synced. So the first write after a sync
-// carries a sync note, which says how much of the file was durable. Zeroed sectors within that part are damage; later
-// ones are a torn write (recovery_check.h). A clean close writes a last note.
+// Within the last file, a power failure may keep any pages that were not synced. So the first write
+// after a sync carries a sync note, which says how much of the file was durable. Zeroed sectors
+// within that part are damage; later ones are a torn write (recovery_check.h). A clean close writes
+// a last note.
 #pragma once
 
 #include <atomic>
@@ -23,7 +24,8 @@ namespace kiwi::storage {
 inline bool IsWalPath(std::string_view path) { return path.ends_with(".log"); }
 // Returns the number in the name of a log file.
 uint64_t WalNumber(std::string_view path);
-// Returns how many bytes of write-ahead log `number` were durable, according to the sync notes in its contents `bytes`.
+// Returns how many bytes of write-ahead log `number` were durable, according to the sync notes in
+// its contents `bytes`.
 uint64_t NotedSyncedBytes(uint64_t number, std::string_view bytes);
 
 // One object per database. Thread-safe.
@@ -34,7 +36,8 @@ class WalOrder {
    public:
     explicit File(std::string_view path) : number_(WalNumber(path)) {}
     virtual ~File() = default;
-    // Syncs this file before a newer log file is created. The engine may append or sync concurrently.
+    // Syncs this file before a newer log file is created. The engine may append or sync
+    // concurrently.
     virtual Status SyncForSuccessor() = 0;
 
     void Appended(uint64_t bytes) { size_ += bytes; }
@@ -68,8 +71,9 @@ class WalOrder {
     }
     return {};
   }
-  // Returns a sync note that the engine must put into its write-ahead log with the next write, or an empty string if
-  // nothing was synced since the last call. Used as a key, a note sorts before all printable keys.
+  // Returns a sync note that the engine must put into its write-ahead log with the next write, or
+  // an empty string if nothing was synced since the last call. Used as a key, a note sorts before
+  // all printable keys.
   std::string TakeSyncNote();
 
  private:

@@ -1,6 +1,6 @@
-// A fixture for commands that need a session or server-wide state, but no I/O. The interfaces have fakes with public
-// state; users, clients and the configuration are real. Commands that need a running node are tested in
-// tests/integration.
+// A fixture for commands that need a session or server-wide state, but no I/O. The interfaces have
+// fakes with public state; users, clients and the configuration are real. Commands that need a
+// running node are tested in tests/integration.
 #pragma once
 
 #include <gtest/gtest.h>

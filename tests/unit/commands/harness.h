@@ -45,7 +45,8 @@ class CommandTest : public ::testing::Test {
   keyspace::Keyspace& keyspace() { return keyspace_; }
 
  private:
-  // Answers a write as the batch runner does if it changes nothing. Raw compares that with the handler.
+  // Answers a write as the batch runner does if it changes nothing. Raw compares that with the
+  // handler.
   bool AnswersNoOp(const Command& command, Args args, const keyspace::AccessContext& access,
                    std::string* out);
 

@@ -97,7 +97,8 @@ TEST(Config, UnknownNameGetsSuggestion) {
             "command line: --raft.fsnc: unknown option; did you mean \"raft.fsync\"?");
 }
 
-// Nodes with several initial members start with the keyspace's defaults, and others with the configuration's.
+// Nodes with several initial members start with the keyspace's defaults, and others with the
+// configuration's.
 TEST(Config, ReplicatedSettingsHaveOneDefault) {
   const keyspace::KeyspaceOptions configured = Config().Read(keyspace::SettingRows);
   for (const keyspace::Setting& setting : keyspace::kSettings) {

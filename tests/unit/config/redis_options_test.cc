@@ -1,4 +1,5 @@
-// Walks the options of Redis and Valkey. utils/list_redis_options.py writes the lists in redis_options/.
+// Walks the options of Redis and Valkey. utils/list_redis_options.py writes the lists in
+// redis_options/.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 

@@ -1,5 +1,6 @@
-// Tests how a node installs a snapshot. The node stages it beside the current state, records it in the log, and swaps
-// the states while clients read. A crash at any point leaves one of the two states.
+// Tests how a node installs a snapshot. The node stages it beside the current state, records it in
+// the log, and swaps the states while clients read. A crash at any point leaves one of the two
+// states.
 #include "datadir/snapshot_keeper.h"
 
 #include <gtest/gtest.h>

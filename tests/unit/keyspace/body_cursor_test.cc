@@ -33,7 +33,8 @@ std::string BytesOf(const Object& object) {
   return std::string(StringBytes(object, scratch));
 }
 
-// Iterates over strings and hashes, a step at a time, while their keys are changed, deleted, renamed.
+// Iterates over strings and hashes, a step at a time, while their keys are changed, deleted,
+// renamed.
 class BodyScenario {
  public:
   explicit BodyScenario(uint64_t seed)

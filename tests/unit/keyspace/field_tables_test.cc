@@ -1,4 +1,5 @@
-// The index and the times of a hash's fields agree with plain containers while they grow and shrink.
+// The index and the times of a hash's fields agree with plain containers while they grow and
+// shrink.
 #include <gtest/gtest.h>
 
 #include <algorithm>

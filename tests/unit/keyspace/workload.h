@@ -23,8 +23,8 @@ inline StripeSet AllStripes() {
   return all;
 }
 
-// Everything that a checkpoint must preserve, in the order of iteration, so that equal pictures mean
-// equal orders, too.
+// Everything that a checkpoint must preserve, in the order of iteration, so that equal pictures
+// mean equal orders, too.
 inline std::string Picture(Keyspace& keyspace) {
   std::string picture;
   for (int index = 0; index < keyspace.databases(); ++index) {

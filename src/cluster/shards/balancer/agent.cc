@@ -119,7 +119,8 @@ Status CheckCaughtUp(const membership::ClusterReport& cluster, uint64_t id) {
   return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
 }
 
-// Returns an error unless action.node is a learner, or action.successor is another voter and has caught up.
+// Returns an error unless action.node is a learner, or action.successor is another voter and has
+// caught up.
 Status CheckRemoval(const membership::ClusterReport& cluster, const Action& action) {
   const membership::MemberReport* const member = FindMember(cluster, action.node);
   if (member != nullptr && member->role == "learner") return {};
@@ -211,7 +212,8 @@ Status BalancerAgent::CarryOut(const Action& action) {
       return admin.AddNode(local_.node->membership().last_id + 1,
                            {action.spare.host, action.spare.port}, {});
     case ActionKind::kPromote:
-      // Force the promotion, because it exceeds raft.replication-factor by one voter until the old voter is removed.
+      // Force the promotion, because it exceeds raft.replication-factor by one voter until the old
+      // voter is removed.
       KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.node));
       return admin.PromoteNode(action.node, /*force=*/true);
     case ActionKind::kRemove:

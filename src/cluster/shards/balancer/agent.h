@@ -1,6 +1,6 @@
 // The balancer's agent on each node. It measures the node's vitals. On a shard's leader it also
-// carries out actions and lists the sizes of the slots, and on an uninitialized node it says whether the
-// node could be a spare.
+// carries out actions and lists the sizes of the slots, and on an uninitialized node it says
+// whether the node could be a spare.
 //
 // Plans are based on reports, which may be stale. So the agent checks each action against the
 // shard's actual members.
@@ -29,8 +29,8 @@ FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
 // that a busy keyspace or a hung disk delays no report.
 class VitalsMeter {
  public:
-  // `measure_machine` fills in the host, the zone, the load, the memory and the disk. `membership` must outlive
-  // the meter.
+  // `measure_machine` fills in the host, the zone, the load, the memory and the disk. `membership`
+  // must outlive the meter.
   VitalsMeter(const LocalShard& local, membership::MembershipAdmin* membership,
               std::function<Vitals()> measure_machine)
       : local_(local), membership_(*membership), measure_machine_(std::move(measure_machine)) {}
@@ -49,8 +49,8 @@ class VitalsMeter {
   const LocalShard local_;
   membership::MembershipAdmin& membership_;
   const std::function<Vitals()> measure_machine_;
-  // Used only by Refresh: the number and total duration of log syncs when the last new sync was seen, that time, and
-  // the mean duration of the syncs that were new then.
+  // Used only by Refresh: the number and total duration of log syncs when the last new sync was
+  // seen, that time, and the mean duration of the syncs that were new then.
   uint64_t syncs_ = 0;
   uint64_t syncs_ns_ = 0;
   int64_t synced_at_ns_ = 0;
@@ -81,7 +81,8 @@ class BalancerAgent {
 
   // vitals() and score() never wait.
   Vitals vitals() const { return meter_.Read(); }
-  // Returns this node's health score. While shard 1 has no leader, the score omits the comparison with other nodes.
+  // Returns this node's health score. While shard 1 has no leader, the score omits the comparison
+  // with other nodes.
   int score() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -95,8 +96,8 @@ class BalancerAgent {
   const Collaborators parts_;
   VitalsMeter meter_;
   mutable Mutex mu_;
-  // The balancer's score for this node, and the monotonic time at which it expires. The balancer sends
-  // the score each second while it is below 100.
+  // The balancer's score for this node, and the monotonic time at which it expires. The balancer
+  // sends the score each second while it is below 100.
   int told_score_ KIWI_GUARDED_BY(mu_) = 100;
   int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;

@@ -114,7 +114,8 @@ Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> ta
   };
 }
 
-// Asks each spare for its state, and tells each node with a health score below 100 that score, for its metrics.
+// Asks each spare for its state, and tells each node with a health score below 100 that score, for
+// its metrics.
 void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards) {
   tenure_.polled_ms = snapshot.now_ms;
   const std::vector<Spare>& spares = snapshot.directory.spares;
@@ -138,7 +139,8 @@ void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& sh
 
 void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                        const Policy& policy) {
-  // Keep the slot sizes for kSizesHoldMs. Otherwise every round would fetch them while the data cannot be balanced.
+  // Keep the slot sizes for kSizesHoldMs. Otherwise every round would fetch them while the data
+  // cannot be balanced.
   if (snapshot->now_ms - tenure_.sizes_ms > kSizesHoldMs) {
     tenure_.sizes.clear();
     tenure_.sizes_ms = snapshot->now_ms;
@@ -159,10 +161,12 @@ void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shard
   if (decision.action && local_.store->state()->directory.balancing) Begin(*decision.action);
 }
 
-// Plans the next action, fetching slot sizes on demand. The loop ends, because each shard is fetched at most once.
+// Plans the next action, fetching slot sizes on demand. The loop ends, because each shard is
+// fetched at most once.
 Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                           const Policy& policy) {
-  // Plan nothing while a shard is down: it may be about to be recovered, and moving slots would interfere.
+  // Plan nothing while a shard is down: it may be about to be recovered, and moving slots would
+  // interfere.
   for (const ShardSurvey& shard : shards) {
     if (shard.Leader() == nullptr)
       return {.obstacle = ShardName(shard.info->id) + " does not serve"};
@@ -188,8 +192,8 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
 
 // --- Actions ---
 
-// Sends the action to the leader of its shard. An action that only changes the directory goes there too, so that the
-// leader checks Action::members.
+// Sends the action to the leader of its shard. An action that only changes the directory goes there
+// too, so that the leader checks Action::members.
 void Balancer::Begin(const Action& action) {
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
            action.description);

@@ -1,6 +1,6 @@
-// Runs the planner (cluster/shards/plan/planner.h) on the first shard's leader, and has the agents carry out
-// its actions, one at a time. On all other nodes it only forwards operators' questions to that
-// leader.
+// Runs the planner (cluster/shards/plan/planner.h) on the first shard's leader, and has the agents
+// carry out its actions, one at a time. On all other nodes it only forwards operators' questions to
+// that leader.
 #pragma once
 
 #include <array>
@@ -98,8 +98,8 @@ class Balancer {
   // Returns how many actions of each kind have ended while this node led the first shard. Never
   // waits.
   std::vector<ActionCount> action_counts() const;
-  // Sends the question to the leader of shard 1, and waits for the answer. Returns kBusy if a later call may succeed,
-  // and kInvalidArgument in a cluster without shards.
+  // Sends the question to the leader of shard 1, and waits for the answer. Returns kBusy if a later
+  // call may succeed, and kInvalidArgument in a cluster without shards.
   Result<BalancerAnswer> Ask(BalancerQuestion question);
 
  private:
@@ -133,7 +133,8 @@ class Balancer {
   void Begin(const Action& action);
   void Finish(const Action& action, Status status);
   void Count(const Action& action, const Status& status);
-  // Returns a callback that runs `task` on the balancer's thread, unless this node's term as leader has ended by then.
+  // Returns a callback that runs `task` on the balancer's thread, unless this node's term as leader
+  // has ended by then.
   Bus::Reply InTenure(std::function<void(const Result<std::string>&)> task);
 
   Result<std::string> Answer(const std::string& bytes);

@@ -24,10 +24,12 @@
 
 namespace kiwi::shards {
 
-// Returns the witness of shard `id`: shard 1, or for shard 1 the next lowest shard. Returns kNoShard if there is none.
+// Returns the witness of shard `id`: shard 1, or for shard 1 the next lowest shard. Returns
+// kNoShard if there is none.
 ShardId WitnessOf(ShardId id, const Directory& directory);
 
-// A leader's description of its shard for a check-in, taken after it has applied all committed entries.
+// A leader's description of its shard for a check-in, taken after it has applied all committed
+// entries.
 struct Standing {
   uint64_t cluster_id = 0;
   ShardInfo shard;  // The entry that the directory should have for this shard.
@@ -57,17 +59,18 @@ struct ShardView {
   }
 };
 
-// Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if `subject` is
-// confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may itself be an older copy, so it
-// confirms only the shard that is its witness. Take the Standing `subject` no earlier than `knower`, or it may look
-// outdated. Before `subject` serves, its witness must log UpdateShard, and `subject` must take any newer users from the
-// witness.
+// Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if
+// `subject` is confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may
+// itself be an older copy, so it confirms only the shard that is its witness. Take the Standing
+// `subject` no earlier than `knower`, or it may look outdated. Before `subject` serves, its witness
+// must log UpdateShard, and `subject` must take any newer users from the witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.
 std::string WhyNoSpare(const identity::NodeView& node);
 
-// Returns the addresses at which the witness shard must look for another running copy of the shard `subject`.
+// Returns the addresses at which the witness shard must look for another running copy of the shard
+// `subject`.
 std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
 // Returns kFenced if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
 // A cold `subject` gets kWaiting if most of its listed voters are silent, because they may be the

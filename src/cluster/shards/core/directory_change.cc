@@ -26,7 +26,8 @@ void EraseShard(Directory& directory, ShardId id) {
   std::erase_if(directory.shards, [id](const ShardInfo& shard) { return shard.id == id; });
 }
 
-// Returns an error unless this shard knows that shard `id` has no slots and is not about to get any.
+// Returns an error unless this shard knows that shard `id` has no slots and is not about to get
+// any.
 Status CheckUnused(const ShardState& state, const SlotMap& slots, ShardId id) {
   if (const size_t count = slots.SlotsOf(id).size(); count > 0) {
     return Refusal(ShardName(id) + " still has " + std::to_string(count) +
@@ -72,12 +73,12 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
     return {StatusCode::kBusy, "this shard needs recovery"};
   }
   Directory& own = state.directory;
-  // Shard 1 raises its version if another shard has a different directory of the same version, as after an interrupted
-  // removal. Otherwise that shard would never replace its copy.
+  // Shard 1 raises its version if another shard has a different directory of the same version, as
+  // after an interrupted removal. Otherwise that shard would never replace its copy.
   const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
                         change.directory.shards != own.shards;
-  // Leave out arriving slots: a migration's target must learn of the commit only through kActivate. Until the witness
-  // has logged the commit, a recovery of the source may undo it.
+  // Leave out arriving slots: a migration's target must learn of the commit only through kActivate.
+  // Until the witness has logged the commit, a recovery of the source may undo it.
   SlotMap slots = own.slots;
   const SlotSet arriving = state.Arriving();
   for (const SlotMap::Run& run : change.directory.slots.runs()) {
@@ -101,7 +102,8 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   Directory merged = change.directory;
   merged.Merge(state.directory);
   KIWI_RETURN_IF_ERROR(CheckUnused(state, merged.slots, change.shard));
-  // A shard must not leave while it knows slot epochs that shard 1 lacks, because they would be lost with it.
+  // A shard must not leave while it knows slot epochs that shard 1 lacks, because they would be
+  // lost with it.
   if (change.shard == state.id && merged.slots != change.directory.slots)
     return DirectoryHasChanged();
   state.directory = std::move(merged);
@@ -109,9 +111,9 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   return {};
 }
 
-// Raises the epoch of the owned slots to at least the generation id. That id begins with a timestamp, so it exceeds the
-// epochs of earlier recoveries that this shard does not know of. If a clock was wrong, kEpochGap still puts the new
-// epoch above those of all migrations.
+// Raises the epoch of the owned slots to at least the generation id. That id begins with a
+// timestamp, so it exceeds the epochs of earlier recoveries that this shard does not know of. If a
+// clock was wrong, kEpochGap still puts the new epoch above those of all migrations.
 Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   constexpr uint64_t kEpochGap = 1'000'000;
   if (!std::exchange(state.unsettled, false)) return {};
@@ -134,7 +136,8 @@ Status EditDirectory(ShardState& state, const ListShard& change) {
   const ShardInfo& shard = change.entry;
   if (shard.id == kNoShard || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
-  // Raise last_id, because a shard 1 that was restored from a backup has forgotten the numbers it reserved later.
+  // Raise last_id, because a shard 1 that was restored from a backup has forgotten the numbers it
+  // reserved later.
   directory.last_id = std::max(directory.last_id, shard.id);
   if (directory.Find(shard.id) == nullptr) directory.Put(shard);
   return {};

@@ -1,13 +1,14 @@
 // Pure functions by which a shard's log changes the directory, or its copy of it.
 //
-// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), bootstraps a Raft cluster of
-// uninitialized nodes under that number, and then lists it (ListShard). An unlisted shard neither serves nor gets
-// slots, so the steps may be interrupted anywhere, and repeated.
+// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), bootstraps a
+// Raft cluster of uninitialized nodes under that number, and then lists it (ListShard). An unlisted
+// shard neither serves nor gets slots, so the steps may be interrupted anywhere, and repeated.
 //
-// Removing a shard takes two entries too. First the shard drops itself from its own copy of the directory
-// (ForgetShard), which it does only while it has no slots and no migrations. From then on it refuses imports. Shard 1
-// then unlists it, unless the directory has changed meanwhile, because a newer directory makes the shard accept imports
-// again. If the shard is dead, all other shards log ForgetShard instead, and so begin no migration to it.
+// Removing a shard takes two entries too. First the shard drops itself from its own copy of the
+// directory (ForgetShard), which it does only while it has no slots and no migrations. From then on
+// it refuses imports. Shard 1 then unlists it, unless the directory has changed meanwhile, because
+// a newer directory makes the shard accept imports again. If the shard is dead, all other shards
+// log ForgetShard instead, and so begin no migration to it.
 #pragma once
 
 #include <cstdint>
@@ -36,15 +37,16 @@ struct UpdateShard {
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Adopts the newer parts of another shard's directory. Refused if that directory shows a change that this shard has
-// lost, because merging would hide the loss.
+// Adopts the newer parts of another shard's directory. Refused if that directory shows a change
+// that this shard has lost, because merging would hide the loss.
 struct MergeDirectory {
   Directory directory;
 
   static auto Fields(auto& c) { return std::tie(c.directory); }
 };
 
-// Adopts shard 1's `directory` and erases `shard` from it, as the first step of removing that shard.
+// Adopts shard 1's `directory` and erases `shard` from it, as the first step of removing that
+// shard.
 struct ForgetShard {
   ShardId shard = kNoShard;
   Directory directory;
@@ -52,7 +54,8 @@ struct ForgetShard {
   static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
 };
 
-// Gives the slots of a recovered shard a new epoch. Takes effect once after each recovery (generation.h).
+// Gives the slots of a recovered shard a new epoch. Takes effect once after each recovery
+// (generation.h).
 struct SettleSlots {
   static auto Fields(auto&) { return std::tie(); }
 };

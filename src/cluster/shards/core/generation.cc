@@ -26,8 +26,9 @@ Status CheckAnswers(const GenerationStart& start, std::span<const ShardState> an
   return {};
 }
 
-// Ends an open import after a recovery, unless it is kReady. A ready import may be the only copy, because the source's
-// log may hold a commit that no node has applied. So only the source ends it, in response to kInquire.
+// Ends an open import after a recovery, unless it is kReady. A ready import may be the only copy,
+// because the source's log may hold a commit that no node has applied. So only the source ends it,
+// in response to kInquire.
 void EndImport(const ShardState& state, Migration& import) {
   if (state.owned.Overlaps(import.slots)) {
     import.phase = Phase::kSucceeded;
@@ -45,7 +46,8 @@ Directory Without(Directory directory, const SlotSet& slots) {
   return directory;
 }
 
-// Returns the slots of exports that are committed in the recovered log, but whose target has since deleted its copy.
+// Returns the slots of exports that are committed in the recovered log, but whose target has since
+// deleted its copy.
 SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
   SlotSet slots;
   for (const Migration& migration : state.exports) {
@@ -108,8 +110,8 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
   return start;
 }
 
-// Merges `start` into `state` instead of replacing it, because the recovered log may hold a kCommit or kActivate step
-// that `start` was planned without.
+// Merges `start` into `state` instead of replacing it, because the recovered log may hold a kCommit
+// or kActivate step that `start` was planned without.
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
   const SlotSet overruled = OverruledSlots(state, start);
@@ -129,8 +131,9 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
-  // Ask for new slot epochs (SettleSlots) only if another shard exists to confirm the recovery. Otherwise data from
-  // before the other shards were added would claim their slots, and no shard could object.
+  // Ask for new slot epochs (SettleSlots) only if another shard exists to confirm the recovery.
+  // Otherwise data from before the other shards were added would claim their slots, and no shard
+  // could object.
   state.unsettled =
       identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }

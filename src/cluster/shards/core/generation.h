@@ -1,10 +1,10 @@
-// The rules, without I/O, that give a shard its state when a generation begins. A generation is the life of a shard
-// from its bootstrap or a recovery until the next recovery.
+// The rules, without I/O, that give a shard its state when a generation begins. A generation is the
+// life of a shard from its bootstrap or a recovery until the next recovery.
 //
 // The bootstrap record (identity::JoinToken) carries the commands that set this state
-// (commands::MakeGenerationCommand). They are applied after the recovered data, which come from a surviving node (the
-// donor) or a restored file. A recovery never changes who owns a slot: the newest known epoch decides, and a lost shard
-// keeps its slots until it is recovered itself.
+// (commands::MakeGenerationCommand). They are applied after the recovered data, which come from a
+// surviving node (the donor) or a restored file. A recovery never changes who owns a slot: the
+// newest known epoch decides, and a lost shard keeps its slots until it is recovered itself.
 //
 // A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
 // once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
@@ -47,18 +47,20 @@ struct GenerationStart {
   static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
 };
 
-// Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node` 0 the group itself.
+// Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node`
+// 0 the group itself.
 std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::kNoNode);
 // Builds the directory entry of the shard with this membership. Leaves users_version at 0.
 ShardInfo DescribeShard(const raft::Membership& group);
 
-// Merges the directories of all `states`, keeping the highest version, generations and slot epochs. If the result lists
-// no shards, the cluster is not sharded, and its recovery needs no GenerationStart.
+// Merges the directories of all `states`, keeping the highest version, generations and slot epochs.
+// If the result lists no shards, the cluster is not sharded, and its recovery needs no
+// GenerationStart.
 Directory NewestDirectory(std::span<const ShardState> states);
 
-// Plans the state with which a recovered shard starts. `group` is its new membership. `answering` has the states of
-// this shard's nodes and of shards with a leader, ordered by shard. `stored` has states that may be stale. The caller
-// fills in GenerationStart::users.
+// Plans the state with which a recovered shard starts. `group` is its new membership. `answering`
+// has the states of this shard's nodes and of shards with a leader, ordered by shard. `stored` has
+// states that may be stale. The caller fills in GenerationStart::users.
 //
 // Returns kInvalidArgument unless shard 1 answers or, to recover shard 1, all other shards do.
 // Shards named in `lost` need not answer.
@@ -67,7 +69,8 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> stored,
                                        std::span<const ShardId> lost);
 
-// Resets `state` for a new or recovered shard. Slots that it neither owns nor is receiving become garbage.
+// Resets `state` for a new or recovered shard. Slots that it neither owns nor is receiving become
+// garbage.
 void BeginGeneration(ShardState& state, const GenerationStart& start);
 
 }  // namespace kiwi::shards

@@ -27,8 +27,8 @@ uint64_t HighestNumber(const std::vector<Migration>& list, ShardId source) {
   return highest;
 }
 
-// Drops old, ended migrations from `list`. Keeps the newest of each source, because its number is needed to recognise
-// delayed steps.
+// Drops old, ended migrations from `list`. Keeps the newest of each source, because its number is
+// needed to recognise delayed steps.
 void Trim(std::vector<Migration>& list) {
   for (size_t i = list.size() - std::min(list.size(), kEndedKept); i-- > 0;) {
     if (list[i].ended() && list[i].number < HighestNumber(list, list[i].source))
@@ -110,7 +110,8 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
     if (migration == nullptr) {
       InferOutcome(state.directory.slots, AddRecord(state.exports, step.migration, moment));
     } else if (migration->ended() && step.migration.phase == Phase::kReady) {
-      // The target has forgotten the outcome. Reopen the migration, so that the outcome is sent again.
+      // The target has forgotten the outcome. Reopen the migration, so that the outcome is sent
+      // again.
       migration->phase = migration->epoch != 0 ? Phase::kCommitted : Phase::kAborting;
     }
     return {};
@@ -177,9 +178,9 @@ Status Activate(ShardState& state, Migration& migration, const Migration& commit
                 const Moment& moment) {
   if (migration.phase == Phase::kSucceeded) return {};
   if (migration.phase != Phase::kReady) return Refuse("the target has lost its copy of the slots");
-  // Wait until this shard's clock reaches the time of the commit, so that a key that expired on the source does not
-  // reappear here. Do not wait if it is behind by kWaitMsMax or more: a clock was then changed, and the slots would
-  // stay unavailable for too long.
+  // Wait until this shard's clock reaches the time of the commit, so that a key that expired on the
+  // source does not reappear here. Do not wait if it is behind by kWaitMsMax or more: a clock was
+  // then changed, and the slots would stay unavailable for too long.
   constexpr int64_t kWaitMsMax = 1000;
   if (moment.unix_ms < committed.updated_unix_ms &&
       moment.unix_ms + kWaitMsMax > committed.updated_unix_ms)
@@ -220,7 +221,8 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   switch (step.kind) {
     case StepKind::kBegin:
       if (migration->phase == Phase::kFailed) return Refuse(migration->error);
-      // A new migration has no chunks yet. If this one has, a rolled-back source has reused its number.
+      // A new migration has no chunks yet. If this one has, a rolled-back source has reused its
+      // number.
       if (migration->chunks != 0)
         return Refuse("the target knows another migration by this number");
       return {};
@@ -281,7 +283,8 @@ bool IsNextChunk(const ShardState& state, const Step& step) {
 
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted) {
   const auto found = std::ranges::find_if(list, [&](const Migration& migration) {
-    // Compare target and slots too, because a rolled-back source may reuse a number. A kChunk step has no slots.
+    // Compare target and slots too, because a rolled-back source may reuse a number. A kChunk step
+    // has no slots.
     return migration.source == wanted.source && migration.number == wanted.number &&
            migration.target == wanted.target &&
            (wanted.slots.empty() || migration.slots == wanted.slots);
@@ -307,7 +310,8 @@ std::optional<ExportDriver::Action> ExportDriver::Next(const Migration& migratio
 ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) const {
   constexpr std::pair<Verb, StepKind> kPlan[] = {
       {Verb::kLog, StepKind::kStart},
-      // Sync kStart before copying: if a power cut undid it, a second copy would mix with the first one's chunks.
+      // Sync kStart before copying: if a power cut undid it, a second copy would mix with the first
+      // one's chunks.
       {Verb::kSync, StepKind::kStart},
       {Verb::kSend, StepKind::kBegin},
       {Verb::kCopy, StepKind::kChunk},

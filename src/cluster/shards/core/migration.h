@@ -58,9 +58,11 @@ struct Step {
   // Names the migration. Some steps read further fields:
   // - `chunks` is the number of chunks before a kChunk or a kReady;
   // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
-  // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
+  // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has
+  // refused.
   Migration migration;
-  // For kChunk and kReady: the number of chunks that the target had acknowledged when the step was sent.
+  // For kChunk and kReady: the number of chunks that the target had acknowledged when the step was
+  // sent.
   uint64_t acknowledged = 0;
 
   static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
@@ -73,12 +75,14 @@ struct Moment {
   uint64_t last_flush = 0;  // index at which all keys were last deleted
 };
 
-// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will. After an error the
-// caller must discard `state`. The caller stores the keys of a kChunk only if IsNextChunk was true before this call.
+// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will.
+// After an error the caller must discard `state`. The caller stores the keys of a kChunk only if
+// IsNextChunk was true before this call.
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
-// Sets an export whose outcome the source has lost to kCommitted or kAborting, by who owns its slots in `slots`.
+// Sets an export whose outcome the source has lost to kCommitted or kAborting, by who owns its
+// slots in `slots`.
 void InferOutcome(const SlotMap& slots, Migration& migration);
 
 // Returns the record of the migration in `list`, or null.
@@ -88,9 +92,9 @@ const Migration* CurrentExport(const ShardState& state);
 // Returns the import that has not ended, or null.
 const Migration* CurrentImport(const ShardState& state);
 
-// Tells the source's leader what to do next for one migration. The driver lives in that leader's memory. It aborts an
-// undecided migration that an earlier leader has started, because only that leader knew which keys
-// had changed during the copy.
+// Tells the source's leader what to do next for one migration. The driver lives in that leader's
+// memory. It aborts an undecided migration that an earlier leader has started, because only that
+// leader knew which keys had changed during the copy.
 class ExportDriver {
  public:
   enum class Verb : uint8_t {
@@ -107,8 +111,9 @@ class ExportDriver {
 
   // `migration` is the record that this node has applied. Returns nullopt once it has ended.
   std::optional<Action> Next(const Migration& migration) const;
-  // Records the result of the last action. kInvalidArgument means a refusal; after other errors the action may have
-  // taken effect. `chunks` is the number of chunks that the target has acknowledged so far.
+  // Records the result of the last action. kInvalidArgument means a refusal; after other errors the
+  // action may have taken effect. `chunks` is the number of chunks that the target has acknowledged
+  // so far.
   void OnDone(const Action& action, const Status& status, uint64_t chunks);
 
  private:
@@ -120,7 +125,8 @@ class ExportDriver {
   std::string error_;
   bool synced_ = false;
   bool witnessed_ = false;
-  // The target's answer to kActivate or kDrop, once it has arrived: empty, or the reason for a refusal.
+  // The target's answer to kActivate or kDrop, once it has arrived: empty, or the reason for a
+  // refusal.
   std::optional<std::string> answer_;
 };
 

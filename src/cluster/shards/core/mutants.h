@@ -1,5 +1,5 @@
-// Deliberate bugs in the migration of slots, which its simulator must find (tests/shard_sim). They exist only in
-// that program; elsewhere KIWI_SHARD_MUTANT(x) is the constant false.
+// Deliberate bugs in the migration of slots, which its simulator must find (tests/shard_sim). They
+// exist only in that program; elsewhere KIWI_SHARD_MUTANT(x) is the constant false.
 #pragma once
 
 // X(name, description of the bug)

@@ -47,8 +47,8 @@ uint64_t TableDigest(std::vector<ShardSummary> table) {
 
 namespace {
 
-// A node fetches the key and byte counts of all shards at this interval times the number of shards, so that its traffic
-// does not grow with the cluster.
+// A node fetches the key and byte counts of all shards at this interval times the number of shards,
+// so that its traffic does not grow with the cluster.
 constexpr int64_t kSizesPeriodMsPerShard = 100;
 
 ShardSummary SummaryOf(const Report& leader) {
@@ -134,8 +134,8 @@ void ReportExchange::OnReply(ShardId from, std::optional<ReportReply> reply, int
   if (!reply) return;
   link.digest = reply->directory_digest;
   if (reply->directory && own_.leads()) directories_[from] = *std::move(reply->directory);
-  // A leader takes tables only from shards with lower numbers. Otherwise two leaders could keep telling each
-  // other that a dead leader is alive.
+  // A leader takes tables only from shards with lower numbers. Otherwise two leaders could keep
+  // telling each other that a dead leader is alive.
   if (own_.leads() && from >= own_.shard) return;
   if (reply->table.empty()) table_.Confirm(now_ms);
   for (const ShardSummary& summary : reply->table) {
@@ -175,7 +175,8 @@ void ReportExchange::OnAnnouncement(const Report& report, int64_t now_ms) {
 
 void ReportExchange::Learn(Report report, int64_t now_ms) {
   if (!report.serves) return;
-  // Map all unknown shards to kNoShard, so that they cannot make directories_ and links_ grow without bound.
+  // Map all unknown shards to kNoShard, so that they cannot make directories_ and links_ grow
+  // without bound.
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
   if (report.directory) {
     directories_[sender] = *std::exchange(report.directory, std::nullopt);

@@ -1,8 +1,8 @@
 // Reports between shards, and the rules for exchanging them, without I/O.
 //
-// Each node reports to one leader, called the hub, once a second and at once after a change. It gets the hub's table of
-// leaders in return. Reports keep the directory up to date, tell who leads each shard, and supply the balancer with
-// measurements.
+// Each node reports to one leader, called the hub, once a second and at once after a change. It
+// gets the hub's table of leaders in return. Reports keep the directory up to date, tell who leads
+// each shard, and supply the balancer with measurements.
 //
 // The hub is the first shard's leader. While that does not answer, it is the leader of the lowest
 // shard that does, so nodes keep learning of new leaders and moved slots at the same cost.
@@ -128,8 +128,9 @@ inline constexpr int64_t kLeaderSilenceMs = 4000;
 // monotonic.
 class SummaryTable {
  public:
-  // Stores a summary, unless the shard has a leader of a later term. Once that leader is silent, a summary of an
-  // earlier term is accepted, because a shard that was restored from a backup restarts with a lower term.
+  // Stores a summary, unless the shard has a leader of a later term. Once that leader is silent, a
+  // summary of an earlier term is accepted, because a shard that was restored from a backup
+  // restarts with a lower term.
   void Note(const ShardSummary& summary, int64_t now_ms);
   // Renews the last-heard time of all leaders that count as alive.
   void Confirm(int64_t now_ms);
@@ -164,8 +165,9 @@ class ReportExchange {
     Report report;
   };
 
-  // Sets this node's own report and directory. On a leader, a majority must have synced `directory`. Call it before the
-  // other methods, after each change, and at least once per kReportPeriodMs.
+  // Sets this node's own report and directory. On a leader, a majority must have synced
+  // `directory`. Call it before the other methods, after each change, and at least once per
+  // kReportPeriodMs.
   void SetOwn(Report own, const Directory& directory, int64_t now_ms);
 
   // Returns the reports to send now. Call OnReply once for each of them.
@@ -175,11 +177,13 @@ class ReportExchange {
   // Handles another node's report, and returns the reply. Returns nullopt unless this node leads.
   std::optional<ReportReply> OnReport(Report report, int64_t now_ms);
 
-  // Returns the report that announces this new leader to all nodes of the other shards: once per term, else nullopt.
+  // Returns the report that announces this new leader to all nodes of the other shards: once per
+  // term, else nullopt.
   std::optional<Report> TakeAnnouncement();
   void OnAnnouncement(const Report& report, int64_t now_ms);
 
-  // Returns the directory changes that this leader should log. If logging fails, later reports produce them again.
+  // Returns the directory changes that this leader should log. If logging fails, later reports
+  // produce them again.
   std::vector<DirectoryChange> TakeChanges();
   bool has_changes() const { return !directories_.empty(); }
 

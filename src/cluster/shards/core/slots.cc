@@ -103,7 +103,8 @@ void SlotMap::Assign(const SlotSet& slots, ShardId owner, uint64_t epoch) {
   Merge(statement);
 }
 
-// Merges in a single pass, because a map may have a run for each slot, and the transport's thread must not be held up.
+// Merges in a single pass, because a map may have a run for each slot, and the transport's thread
+// must not be held up.
 void SlotMap::Merge(const SlotMap& other) {
   if (other.runs_.empty() || other == *this) return;
   if (runs_.empty()) runs_.push_back(kUnassigned);

@@ -74,8 +74,8 @@ class SlotMap {
     bool operator==(const Run&) const = default;
   };
 
-  // Returns ascending runs that cover all slots, or none if nothing was assigned yet. Neighbours differ in
-  // their owner or their epoch.
+  // Returns ascending runs that cover all slots, or none if nothing was assigned yet. Neighbours
+  // differ in their owner or their epoch.
   const std::vector<Run>& runs() const { return runs_; }
   const Run& At(uint16_t slot) const;
   SlotSet SlotsOf(ShardId owner) const;
@@ -91,7 +91,8 @@ class SlotMap {
   bool operator==(const SlotMap&) const = default;
 
  private:
-  // Adds a run that begins right after the last run, and joins the two if their owner and epoch are equal.
+  // Adds a run that begins right after the last run, and joins the two if their owner and epoch are
+  // equal.
   void Append(const Run& run);
 
   std::vector<Run> runs_;

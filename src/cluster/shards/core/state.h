@@ -16,8 +16,9 @@
 
 namespace kiwi::shards {
 
-// Returns the successor of `last`: a migration number, a slot epoch, or a version of the directory or the users. Each
-// recovery starts a new range, so the result also exceeds numbers that were used before and then lost.
+// Returns the successor of `last`: a migration number, a slot epoch, or a version of the directory
+// or the users. Each recovery starts a new range, so the result also exceeds numbers that were used
+// before and then lost.
 inline uint64_t NextNumber(uint64_t last, uint64_t generation) {
   const uint64_t recoveries = std::max<uint64_t>(identity::GenerationNumber(generation), 1) - 1;
   return std::max(last, recoveries * 1'000'000'000) + 1;
@@ -76,14 +77,16 @@ struct Directory {
   uint64_t version = 0;  // Shard 1 raises it with each change.
   ShardId last_id = kNoShard;
   std::vector<ShardInfo> shards;  // sorted by id
-  // In a shard's copy, this map may be newer than `version`, because a shard learns of its own migrations first.
+  // In a shard's copy, this map may be newer than `version`, because a shard learns of its own
+  // migrations first.
   SlotMap slots;
   bool balancing = true;  // False while the balancer is switched off.
   std::vector<Spare> spares;
 
   // Adds or replaces the entry of a shard, but keeps its `draining` flag.
   void Put(ShardInfo shard);
-  // Keeps the directory with the higher version, but takes the newest slot epochs and shard generations from both.
+  // Keeps the directory with the higher version, but takes the newest slot epochs and shard
+  // generations from both.
   void Merge(Directory other);
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
@@ -135,7 +138,8 @@ struct ShardState {
   Directory directory;
   SlotSet owned;
   SlotSet garbage;  // unowned slots whose keys are being deleted
-  // Migrations from and to this shard, oldest first. Both lists keep some migrations that have ended.
+  // Migrations from and to this shard, oldest first. Both lists keep some migrations that have
+  // ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
   bool unsettled = false;  // The owned slots still have their epochs from before a recovery.

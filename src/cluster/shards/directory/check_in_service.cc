@@ -20,10 +20,12 @@ using identity::State;
 
 constexpr int64_t kCheckInTickMs = 50;
 constexpr int64_t kCheckInPeriodMs = 1000;
-// With many shards, the check-in period is this long per shard, so that the load on shard 1 stays constant.
+// With many shards, the check-in period is this long per shard, so that the load on shard 1 stays
+// constant.
 constexpr int64_t kCheckInPeriodMsPerShard = 100;
 constexpr int64_t kCheckInTimeoutMs = 10'000;
-// After its start, a node waits this long for a call from another shard before it assumes that there is none.
+// After its start, a node waits this long for a call from another shard before it assumes that
+// there is none.
 constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
 
 // The reply to Method::kCheckIn.
@@ -69,8 +71,8 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// A node serves at once if it is uninitialized, or if its whole log is applied and lists no other shard. Only a sole
-// voter has applied its whole log at this point.
+// A node serves at once if it is uninitialized, or if its whole log is applied and lists no other
+// shard. Only a sole voter has applied its whole log at this point.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -94,7 +96,8 @@ ShardView CheckInService::View() const {
 
 Status CheckInService::Waive() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // Ask all shards first: a waiver replaces the witness's confirmation, but must not overrule a shard that objects.
+  // Ask all shards first: a waiver replaces the witness's confirmation, but must not overrule a
+  // shard that objects.
   for (const ShardInfo& other : own.state.directory.shards)
     (void)Ask(own, other.id, kCheckInPeriodMs);
   const Condition before = condition();
@@ -127,8 +130,9 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Returns true shortly after the start, while a call may still reveal other shards: a disk rolled back to before the
-// second shard was added lists none. A cluster in its first term cannot have been rolled back.
+// Returns true shortly after the start, while a call may still reveal other shards: a disk rolled
+// back to before the second shard was added lists none. A cluster in its first term cannot have
+// been rolled back.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -170,7 +174,8 @@ void CheckInService::CheckInIfDue() {
 
 Status CheckInService::CheckIn() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // The witness shard will log this shard's directory entry and slots, so they must first be durable here.
+  // The witness shard will log this shard's directory entry and slots, so they must first be
+  // durable here.
   if (own.state.sharded() && (presented_ != own.shard || slots_ != own.state.directory.slots))
     KIWI_RETURN_IF_ERROR(local_.SyncChanges());
   presented_ = own.shard;
@@ -186,8 +191,8 @@ Status CheckInService::CheckIn() {
           fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
                       witness, status.message()),
           identity::Advice::kRecover});
-  // While the witness is silent, ask one other shard per attempt, because any shard may object. Asking this
-  // shard itself makes it look for copies of itself.
+  // While the witness is silent, ask one other shard per attempt, because any shard may object.
+  // Asking this shard itself makes it look for copies of itself.
   const std::vector<ShardInfo>& shards = own.state.directory.shards;
   if (const ShardId other = shards.empty() ? witness : shards[turn_++ % shards.size()].id;
       other != witness)
@@ -201,12 +206,13 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
                             other, Method::kCheckIn, Encode(own), timeout_ms)));
   if (testimony.verdict.state < State::kNeedsRecovery && !own.HasWitness(other)) return {};
   if (testimony.verdict.state == State::kNeedsRecovery) {
-    // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may have seen the newer
-    // state.
+    // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may
+    // have seen the newer state.
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
-  // Log the new slot epochs, but do not serve yet: the witness must first get them in the next check-in.
+  // Log the new slot epochs, but do not serve yet: the witness must first get them in the next
+  // check-in.
   if (testimony.verdict.state == State::kServing && own.state.unsettled)
     return local_.LogIfNew(SettleSlots{}).status();
   if (testimony.users.version > local_.store->users_version())
@@ -232,9 +238,10 @@ void CheckInService::Watch() {
   AskGroup();
 }
 
-// Asks the other members whether this shard may serve. A follower adopts its leader's condition. A waiting leader
-// adopts that of a serving follower that has accepted its log. A leader without cluster-enabled refuses the call; the
-// follower then serves if its applied log shows that there are no other shards.
+// Asks the other members whether this shard may serve. A follower adopts its leader's condition. A
+// waiting leader adopts that of a serving follower that has accepted its log. A leader without
+// cluster-enabled refuses the call; the follower then serves if its applied log shows that there
+// are no other shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -274,8 +281,8 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // JudgeCopies wins a tie with Judge. A copy may also lack writes, but Judge would advise a recovery, which would shut
-  // out the original shard.
+  // JudgeCopies wins a tie with Judge. A copy may also lack writes, but Judge would advise a
+  // recovery, which would shut out the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));
@@ -284,7 +291,8 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
     return Encode(testimony);
 
   KIWI_ASSIGN_OR_RETURN(const bool logged, local_.LogIfNew(UpdateShard{subject.shard}));
-  // Merge the subject's slot map: a recovery may have given it slots whose migration this witness has missed.
+  // Merge the subject's slot map: a recovery may have given it slots whose migration this witness
+  // has missed.
   KIWI_ASSIGN_OR_RETURN(const bool merged,
                         local_.LogIfNew(MergeDirectory{{.slots = subject.state.directory.slots}}));
   const bool lacks_users = subject.shard.users_version < own.shard.users_version;

@@ -1,4 +1,5 @@
-// Decides whether this node may serve, by the rules of cluster/shards/core/check_in.h, and acts as the witness of other shards.
+// Decides whether this node may serve, by the rules of cluster/shards/core/check_in.h, and acts as
+// the witness of other shards.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +21,8 @@ class CheckInService {
   struct Host {
     // Marks this node's disk as outdated for good, so that it no longer serves. May block.
     std::function<void(const identity::Fence&)> fence;
-    // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not block.
+    // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not
+    // block.
     std::function<void(const identity::Condition&)> on_condition;
     // Called repeatedly on a thread of the service while the cluster has a directory.
     std::function<void()> on_sharded;
@@ -36,29 +38,30 @@ class CheckInService {
 
   // Returns this node's shard state and the result of its check-in. Never waits.
   ShardView View() const KIWI_EXCLUDES(mu_);
-  // Lets this leader and its shard serve without the witness's confirmation. Asks all shards first, and returns
-  // kInvalidArgument if this shard needs recovery or is fenced.
+  // Lets this leader and its shard serve without the witness's confirmation. Asks all shards first,
+  // and returns kInvalidArgument if this shard needs recovery or is fenced.
   Status Waive() KIWI_EXCLUDES(mu_);
 
  private:
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
-  // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a verdict `from_leader`
-  // ends kNeedsRecovery or kFenced.
+  // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a
+  // verdict `from_leader` ends kNeedsRecovery or kFenced.
   void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
   bool HasWitness() const;
   bool MayHaveForgottenShards() const;
   ShardInfo OwnEntry() const;
   // Returns this leader's Standing, after it has applied everything committed.
   Result<Standing> Present();
-  // Checks in with the shard `other`, and applies its verdict. Any shard may find this one outdated, but only the
-  // witness shard (WitnessOf) can let it serve.
+  // Checks in with the shard `other`, and applies its verdict. Any shard may find this one
+  // outdated, but only the witness shard (WitnessOf) can let it serve.
   Status Ask(const Standing& own, ShardId other, int64_t timeout_ms);
 
   // These methods run on the thread presenter_.
   void CheckInIfDue();
   Status CheckIn();
 
-  // These methods run on the thread witness_. It never waits for another shard's presenter_, which could deadlock.
+  // These methods run on the thread witness_. It never waits for another shard's presenter_, which
+  // could deadlock.
   void Watch();
   void AskGroup();
   Result<std::string> Testify(const std::string& request);

@@ -130,7 +130,8 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   exchange_.SetOwn(std::move(own), state->directory, refreshed_ms_);
 }
 
-// Counts this node's keys. Reuses the last count of a locked stripe, so that a long command does not delay reports.
+// Counts this node's keys. Reuses the last count of a locked stripe, so that a long command does
+// not delay reports.
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::Of(stripe),
@@ -205,7 +206,8 @@ struct AdminRequest {
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Returns an error unless clients and shard 1, whose membership is `first`, can reach all nodes of `group`.
+// Returns an error unless clients and shard 1, whose membership is `first`, can reach all nodes of
+// `group`.
 Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
   const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
   for (const raft::Member& member : group.members) {
@@ -222,8 +224,8 @@ Status CheckReachable(const raft::Membership& group, const raft::Membership& fir
   return {};
 }
 
-// Returns the shard that an earlier request has bootstrapped on these nodes, or nullopt if none of them
-// belongs to one.
+// Returns the shard that an earlier request has bootstrapped on these nodes, or nullopt if none of
+// them belongs to one.
 Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
                                              const raft::Membership& first,
                                              const Directory& directory) {
@@ -297,8 +299,8 @@ Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   return DecodeMessage<ShardId>(reply);
 }
 
-// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in: each change raises the
-// directory's version, which could hide that the shard's disks are an older copy.
+// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in: each
+// change raises the directory's version, which could hide that the shard's disks are an older copy.
 void DirectoryService::LogReportedChanges() {
   for (const DirectoryChange& change : reporter_.TakeChanges()) {
     if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
@@ -348,15 +350,15 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
     if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
     const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
     if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
-    // The caller may retry: each initial member of a cluster restarts, and a majority serves before the last one is
-    // back.
+    // The caller may retry: each initial member of a cluster restarts, and a majority serves before
+    // the last one is back.
     return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
   }
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
 }
 
-// Lists the spare under the address that it announces itself, because the shard's members and the planner will identify
-// it by that address.
+// Lists the spare under the address that it announces itself, because the shard's members and the
+// planner will identify it by that address.
 Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
   const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
   const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;
@@ -380,8 +382,8 @@ Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& acto
   return shard->id;
 }
 
-// Bootstraps a new shard on the uninitialized `nodes`. Checks them all first, because creating the directory cannot be
-// undone.
+// Bootstraps a new shard on the uninitialized `nodes`. Checks them all first, because creating the
+// directory cannot be undone.
 Result<raft::Membership> DirectoryService::Bootstrap(std::span<const identity::Surveyed> nodes,
                                                      const Actor& actor) {
   const raft::Membership first = local_.node->membership();

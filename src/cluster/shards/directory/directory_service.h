@@ -23,12 +23,12 @@
 
 namespace kiwi::shards {
 
-// Runs this node's ReportExchange: builds the node's own report, sends and receives reports, and tells the Router who
-// leads each shard. Thread-safe.
+// Runs this node's ReportExchange: builds the node's own report, sends and receives reports, and
+// tells the Router who leads each shard. Thread-safe.
 class Reporter {
  public:
-  // `roster` must outlive the reporter. `on_changes` is called on the reporter's thread when TakeChanges has
-  // something to return.
+  // `roster` must outlive the reporter. `on_changes` is called on the reporter's thread when
+  // TakeChanges has something to return.
   Reporter(const LocalShard& local, const membership::Roster* roster,
            std::function<void()> on_changes);
 
@@ -40,11 +40,12 @@ class Reporter {
 
   // Returns a summary for each shard of the directory, in its order.
   std::vector<ShardSummary> Summaries(const Directory& directory) const KIWI_EXCLUDES(mu_);
-  // Returns the last report of each listed node, this one included, that has reported in this leader's term. A new
-  // leader of shard 1 has all reports after a few seconds. On a follower the list is empty.
+  // Returns the last report of each listed node, this one included, that has reported in this
+  // leader's term. A new leader of shard 1 has all reports after a few seconds. On a follower the
+  // list is empty.
   std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
-  // Returns the time since the leader of shard 1 last answered a report or, if it never has, since this node's first
-  // report. Nearly 0 on that leader itself.
+  // Returns the time since the leader of shard 1 last answered a report or, if it never has, since
+  // this node's first report. Nearly 0 on that leader itself.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
 
@@ -85,14 +86,16 @@ struct KnownShards {
   uint64_t cluster_id = 0;
 };
 
-// Bootstraps a new shard, which has no slots yet, on the uninitialized nodes at these Raft addresses.
+// Bootstraps a new shard, which has no slots yet, on the uninitialized nodes at these Raft
+// addresses.
 struct AddShard {
   std::vector<Address> addresses;
 
   static auto Fields(auto& o) { return std::tie(o.addresses); }
 };
 
-// Removes a shard without slots. The shard must confirm that itself, or with `force`, all other shards must.
+// Removes a shard without slots. The shard must confirm that itself, or with `force`, all other
+// shards must.
 struct RemoveShard {
   ShardId shard = kNoShard;
   bool force = false;
@@ -100,8 +103,8 @@ struct RemoveShard {
   static auto Fields(auto& o) { return std::tie(o.shard, o.force); }
 };
 
-// An operator's request to change the directory. The order of the alternatives is part of the wire format. AddShard,
-// SwitchBalancer and ListSpare create the directory if there is none.
+// An operator's request to change the directory. The order of the alternatives is part of the wire
+// format. AddShard, SwitchBalancer and ListSpare create the directory if there is none.
 using ShardOrder =
     std::variant<AddShard, RemoveShard, DrainShard, SwitchBalancer, ListSpare, UnlistSpare>;
 
@@ -120,9 +123,9 @@ class DirectoryService {
 
   // Returns this node's view of all shards. Never waits.
   KnownShards Describe();
-  // Sends `order` to the leader of shard 1 in the name of this thread's client, and waits for the result, so a net loop
-  // must not call it. Returns the new shard's number for AddShard. After kBusy, the order may have taken effect and
-  // should be repeated; other errors are final.
+  // Sends `order` to the leader of shard 1 in the name of this thread's client, and waits for the
+  // result, so a net loop must not call it. Returns the new shard's number for AddShard. After
+  // kBusy, the order may have taken effect and should be repeated; other errors are final.
   Result<ShardId> Order(const ShardOrder& order);
 
  private:

@@ -22,14 +22,17 @@ namespace {
 
 constexpr std::string_view kStepCommand = "_shard-step";
 constexpr std::string_view kPurgeCommand = "_shard-purge";
-// The record with this shard's clock offset at the first chunk. The import converts all Unix times with this offset.
+// The record with this shard's clock offset at the first chunk. The import converts all Unix times
+// with this offset.
 constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
 constexpr std::string_view kFragmentsUpload = "shard:fragments";
 
-// Deletes up to kKeysMax keys of the slots in state.garbage, and removes the emptied slots from that set.
+// Deletes up to kKeysMax keys of the slots in state.garbage, and removes the emptied slots from
+// that set.
 void PurgeSome(const Context& ctx, shards::ShardState& state) {
   constexpr size_t kKeysMax = 2048;
-  // Treat no key as expired, so that expired keys are visited too. Nothing else removes them from these slots.
+  // Treat no key as expired, so that expired keys are visited too. Nothing else removes them from
+  // these slots.
   keyspace::AccessContext access = ctx.db.access();
   access.now_ms = BeforeAllExpiry(0).now_ms;
   keyspace::Db db(ctx.keyspace, 0, access);
@@ -117,7 +120,8 @@ class ChunkApplier {
         {.idle_s = static_cast<int64_t>(piece.idle_s), .frequency = piece.frequency});
   }
 
-  // Runs the source's write again. Calls the handler directly, because this shard does not serve the slot yet.
+  // Runs the source's write again. Calls the handler directly, because this shard does not serve
+  // the slot yet.
   Status Repeat(const RepeatedWrite& write) {
     const std::vector<std::string_view> args(write.args.begin(), write.args.end());
     const Command* const command = args.empty() ? nullptr : CommandTable::Get().Find(args);
@@ -155,7 +159,8 @@ class ChunkApplier {
 
   const Context& ctx_;
   const shards::SlotSet& slots_;
-  // The context in which keys are stored. No key counts as expired in it, because only the source decides that.
+  // The context in which keys are stored. No key counts as expired in it, because only the source
+  // decides that.
   keyspace::AccessContext access_;
 };
 
@@ -169,7 +174,8 @@ void ApplyMigrationStep(Context& ctx) {
                                 .last_flush = ctx.db.last_flush()};
     const bool stores = IsNextChunk(state, *step);
     KIWI_RETURN_IF_ERROR(ApplyStep(state, *step, moment));
-    // Purge at once: slots without old keys then leave state.garbage, and the first chunk need not wait.
+    // Purge at once: slots without old keys then leave state.garbage, and the first chunk need not
+    // wait.
     if (step->kind == shards::StepKind::kBegin) PurgeSome(ctx, state);
     if (!stores) return {};
     const Status status = ChunkApplier(ctx, *CurrentImport(state)).ApplyAll(ctx.args[2]);
@@ -218,8 +224,8 @@ KeyPiece KeyPiece::Of(const keyspace::Db& db, const keyspace::Object& object, in
               object.type() == keyspace::Type::kZset && object.encoding() == keyspace::kZsetTree};
 }
 
-// Excludes writes with effects::State or Restore, whose result may differ on the target: they may read keys that their
-// arguments do not name, or depend on element order or maxmemory.
+// Excludes writes with effects::State or Restore, whose result may differ on the target: they may
+// read keys that their arguments do not name, or depend on element order or maxmemory.
 bool IsRepeatable(const Command& command) {
   const CommandSpec& spec = *command.spec;
   return command.Is(kWrite) && !command.Is(kInternal | kScript | kAllStripes) &&

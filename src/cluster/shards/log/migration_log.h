@@ -1,4 +1,5 @@
-// The internal commands that bring the steps of a migration (cluster/shards/core/migration.h) into a shard's log.
+// The internal commands that bring the steps of a migration (cluster/shards/core/migration.h) into
+// a shard's log.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +30,8 @@ constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
 
 // An entry of a migration chunk that replaces, extends or deletes one key on the target.
 struct KeyPiece {
-  // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. Hold the key's stripe.
+  // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. Hold the
+  // key's stripe.
   static KeyPiece Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms);
 
   std::string key;
@@ -46,7 +48,8 @@ struct KeyPiece {
   }
 };
 
-// A write that the source has applied. The target runs it with the same timestamp, so that the same keys have expired.
+// A write that the source has applied. The target runs it with the same timestamp, so that the same
+// keys have expired.
 struct RepeatedWrite {
   std::vector<std::string> args = {};
   std::optional<int64_t> unix_ms = {};  // nullopt stands for BeforeAllExpiry.
@@ -56,7 +59,8 @@ struct RepeatedWrite {
   static auto Fields(auto& w) { return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings); }
 };
 
-// A part of an encoded ChunkEntry that is too large for one chunk, because it has a huge key name or element.
+// A part of an encoded ChunkEntry that is too large for one chunk, because it has a huge key name
+// or element.
 struct EntryFragment {
   uint64_t entry_bytes = 0;
   uint64_t offset = 0;

@@ -21,7 +21,8 @@ void BeginGeneration(Context& ctx) {
     return Status();
   });
   if (start->id != shards::kFirstShard) return;
-  // Raise the version above any from before the recovery, so that a lost shard that returns adopts these users.
+  // Raise the version above any from before the recovery, so that a lost shard that returns adopts
+  // these users.
   keyspace::Records& records = ctx.keyspace.records();
   const uint64_t generation = start->directory.Find(start->id)->generation;
   records.Set(kSharedVersionRecord,
@@ -46,7 +47,8 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& sta
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
-  // Store the record first: new slot states wake waiting commands, which must then see the new directory.
+  // Store the record first: new slot states wake waiting commands, which must then see the new
+  // directory.
   keyspace.records().Set(kShardRecord, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);

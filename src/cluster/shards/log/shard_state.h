@@ -21,13 +21,13 @@ inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 
 // Returns the stored state, or an empty one in a cluster without shards. The caller holds a stripe.
 shards::ShardState LoadShardState(const keyspace::Records& records);
-// Stores the state, and the slot states that follow from it, for the entry at `log_index`. The caller
-// holds all stripes exclusively.
+// Stores the state, and the slot states that follow from it, for the entry at `log_index`. The
+// caller holds all stripes exclusively.
 void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& state,
                      uint64_t log_index);
 
-// Implements an internal command: calls `change`, stores the state if it succeeds, and replies. `change`
-// must be deterministic.
+// Implements an internal command: calls `change`, stores the state if it succeeds, and replies.
+// `change` must be deterministic.
 void ChangeShardState(Context& ctx, FunctionRef<Status(shards::ShardState&)> change);
 
 // Returns the command that gives a bootstrapped or recovered shard its state. Log it after the

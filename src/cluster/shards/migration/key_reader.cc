@@ -12,21 +12,25 @@
 namespace kiwi::shards {
 namespace {
 
-// Chunks are limited in size, memory and work, because the target holds all stripes while it applies one.
+// Chunks are limited in size, memory and work, because the target holds all stripes while it
+// applies one.
 constexpr size_t kChunkBytes = 512 << 10;
 constexpr uint64_t kChunkGrowthBytes = 2 << 20;  // reserved by the target in advance
 constexpr int64_t kChunkWorkNs = 5'000'000;
 constexpr int64_t kKeyWorkNs = kChunkWorkNs / 2048;
 
-// The backlog of unsent changes may take this much memory, or half as much as the migrating slots if that is more.
+// The backlog of unsent changes may take this much memory, or half as much as the migrating slots
+// if that is more.
 constexpr uint64_t kBacklogBytes = uint64_t{256} << 20;
-// A write is sent as a command only if its key's value exceeds the command's size by more than this.
+// A write is sent as a command only if its key's value exceeds the command's size by more than
+// this.
 constexpr size_t kResentBytesMax = 1024;
 
 uint64_t BytesOfName(std::string_view key) { return key.size() + 64; }
 
-// Returns true for a sorted set in its packed encoding, whose writes must not be repeated as commands: a target
-// with lower limits may hold it as a tree, which stores the score -0 differently.
+// Returns true for a sorted set in its packed encoding, whose writes must not be repeated as
+// commands: a target with lower limits may hold it as a tree, which stores the score -0
+// differently.
 bool IsPackedZset(const keyspace::Object& object) {
   return object.type() == keyspace::Type::kZset && object.encoding() != keyspace::kZsetTree;
 }
@@ -77,7 +81,8 @@ void KeyReader::BeginWrite(const keyspace::Db& db) {
   keys_.clear();
   for (const int position : positions) {
     keys_.push_back(cause.args[static_cast<size_t>(position)]);
-    // Send values instead if the command, which a script may have issued, also names a key that is not migrating.
+    // Send values instead if the command, which a script may have issued, also names a key that is
+    // not migrating.
     if (!slots_.Contains(KeySlot(keys_.back()))) return;
   }
   std::ranges::sort(keys_);
@@ -180,8 +185,8 @@ void KeyReader::MakeCurrent(std::string_view key) {
     Charge(BytesOfName(key));
   }
   Item item = ReadKey(key, StoredKeys().FindNoTouch(key));
-  // The first queued value of a large key shares the keyspace's memory, so it does not count towards the backlog. Later
-  // values do, because they may be copies.
+  // The first queued value of a large key shares the keyspace's memory, so it does not count
+  // towards the backlog. Later values do, because they may be copies.
   const uint64_t shared =
       item.pieces && !again ? std::min(item.growth_bytes, shared_bytes_left_) : 0;
   shared_bytes_left_ -= shared;
@@ -196,7 +201,8 @@ void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes,
   Queue({.entry = std::move(write), .growth_bytes = growth_bytes, .work_ns = work_ns}, bytes);
 }
 
-// Queues the item. It counts as at most a quarter of the backlog limit, so that one huge item cannot end the migration.
+// Queues the item. It counts as at most a quarter of the backlog limit, so that one huge item
+// cannot end the migration.
 void KeyReader::Queue(Item item, uint64_t bytes) {
   item.charged_bytes = std::min(sizeof(Item) + bytes, backlog_bytes_max_ / 4);
   Charge(item.charged_bytes);
@@ -288,7 +294,8 @@ Status KeyReader::SendRound(Send send) {
   do {
     KIWI_RETURN_IF_ERROR(SendQueued(send));
   } while (ReadStaleKey());
-  // Send once more, because the applier may have queued the round's last stale key since the previous SendQueued.
+  // Send once more, because the applier may have queued the round's last stale key since the
+  // previous SendQueued.
   KIWI_RETURN_IF_ERROR(SendQueued(send));
   return chunk_.keys.empty() ? Status() : send(std::exchange(chunk_, {}));
 }
@@ -315,7 +322,8 @@ Status KeyReader::SendItem(Item item, Send send) {
   Status status;
   item.pieces([&](std::string value, size_t memory_bytes) {
     piece->value = std::move(value);
-    // Count a piece as a whole chunk's work, which ends the chunk, because it may have thousands of elements.
+    // Count a piece as a whole chunk's work, which ends the chunk, because it may have thousands of
+    // elements.
     status = SendEntry(item.entry, memory_bytes, kChunkWorkNs, send);
     piece->continues = true;
     MutexLock lock(mu_);

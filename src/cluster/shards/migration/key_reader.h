@@ -44,14 +44,15 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
  public:
   using Send = FunctionRef<Status(Chunk)>;
 
-  // Converts all times to Unix times with the same `unix_offset_ms`, so that a clock change does not alter their
-  // differences.
+  // Converts all times to Unix times with the same `unix_offset_ms`, so that a clock change does
+  // not alter their differences.
   KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
   ~KeyReader() override;
   KeyReader(const KeyReader&) = delete;
   KeyReader& operator=(const KeyReader&) = delete;
 
-  // Returns the memory of the slots that the scan has not finished: all slots at first, and 0 after the first round.
+  // Returns the memory of the slots that the scan has not finished: all slots at first, and 0 after
+  // the first round.
   uint64_t Bytes() const;
   // Sends everything that changed before the call; the first round sends all keys. The reader is
   // unusable after an error.
@@ -66,7 +67,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
     int64_t work_ns = 0;
     uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
   };
-  // How the changes of the current write reach the target: as whole values, as the command, or as an HDEL.
+  // How the changes of the current write reach the target: as whole values, as the command, or as
+  // an HDEL.
   enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
 
   void BeginWrite(const keyspace::Db& db) override;
@@ -88,7 +90,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void Listen(Listener* listener);
   // Returns a view of database 0 that includes expired keys.
   keyspace::Db StoredKeys() const;
-  // Returns the queue item for a key. The caller holds the key's stripe. `object` is null for a missing key.
+  // Returns the queue item for a key. The caller holds the key's stripe. `object` is null for a
+  // missing key.
   Item ReadKey(std::string_view key, const keyspace::Object* object) const;
   void ReadPage();
   // Queues the value of one stale key of this round. Returns false if none is left.
@@ -124,7 +127,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
-  // Bytes of large values that may still be queued without charge, since they share memory with the keyspace.
+  // Bytes of large values that may still be queued without charge, since they share memory with the
+  // keyspace.
   uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
   Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
 };

@@ -58,7 +58,8 @@ void HandoverGate::DropEnded(int64_t now_ms) {
 namespace {
 
 constexpr size_t kChunksInFlight = 8;
-// The longest time that slots stay frozen, during which their clients wait. It allows for an election in the target.
+// The longest time that slots stay frozen, during which their clients wait. It allows for an
+// election in the target.
 constexpr int64_t kFreezeMsMax = 3000;
 // A target that is silent for this long is unreachable. The limit allows for an election.
 constexpr int64_t kSilenceMsMax = 10'000;
@@ -132,8 +133,8 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
-    // Check that the witness shard answers, because the slots stay unavailable until it has logged the commit. It
-    // ignores this step, since the migration is not committed yet.
+    // Check that the witness shard answers, because the slots stay unavailable until it has logged
+    // the commit. It ignores this step, since the migration is not committed yet.
     KIWI_RETURN_IF_ERROR(channel_.SendToWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
@@ -151,7 +152,8 @@ Status Export::AwaitGate() {
   return {};
 }
 
-// Sends rounds of changes until one is short, because the freeze will last about as long as the last round.
+// Sends rounds of changes until one is short, because the freeze will last about as long as the
+// last round.
 Status Export::CatchUp() {
   constexpr int kSetbacksMax = 10;
   constexpr int64_t kShortRoundMs = 20;
@@ -227,8 +229,8 @@ Status Export::SendStep(const Step& step) {
   }
 }
 
-// Checks both shards' clocks after each reply. Expiry times are sent as Unix times, so a clock that is wrong for a
-// single chunk can make keys vanish.
+// Checks both shards' clocks after each reply. Expiry times are sent as Unix times, so a clock that
+// is wrong for a single chunk can make keys vanish.
 Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
   if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
       commands::kClockSkewMsMax)
@@ -287,8 +289,8 @@ Status Migrator::Cancel() {
   return local_.store->Execute(commands::MakeStepCommand({StepKind::kCancel}));
 }
 
-// Reads gate.occupied() before the shard's state. A migration calls Leave only after its commit is applied, so a
-// running handover shows in at least one of the two.
+// Reads gate.occupied() before the shard's state. A migration calls Leave only after its commit is
+// applied, so a running handover shows in at least one of the two.
 Status Migrator::Hold(uint64_t id, int64_t duration_ms) {
   const int64_t now_ms = channel_.NowMs();
   KIWI_RETURN_IF_ERROR(controls_.gate.Hold(id, now_ms, now_ms + duration_ms));

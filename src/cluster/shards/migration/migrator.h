@@ -21,17 +21,20 @@ namespace kiwi::shards {
 
 // Lets a backup keep this shard from handing over slots while all shards write their checkpoints.
 //
-// A migration calls Enter before it freezes its slots, and a backup calls Hold to make Enter fail. Holds live in one
-// node's memory, and expire. Losing one is safe, because a backup checks that it has every slot.
+// A migration calls Enter before it freezes its slots, and a backup calls Hold to make Enter fail.
+// Holds live in one node's memory, and expire. Losing one is safe, because a backup checks that it
+// has every slot.
 //
 // Thread-safe. All times are monotonic.
 class HandoverGate {
  public:
-  // Sets the hold `id`, which makes Enter fail until `until_ms`. Returns kInvalidArgument if too many holds exist.
+  // Sets the hold `id`, which makes Enter fail until `until_ms`. Returns kInvalidArgument if too
+  // many holds exist.
   Status Hold(uint64_t id, int64_t now_ms, int64_t until_ms) KIWI_EXCLUDES(mu_);
   bool IsHeld(int64_t now_ms) KIWI_EXCLUDES(mu_);
 
-  // Returns false while a backup pauses migrations. Otherwise occupied() is true until Leave is called.
+  // Returns false while a backup pauses migrations. Otherwise occupied() is true until Leave is
+  // called.
   bool Enter(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void Leave() KIWI_EXCLUDES(mu_);
   bool occupied() const KIWI_EXCLUDES(mu_);
@@ -61,7 +64,8 @@ class Export {
   Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
          ExportControls* controls);
 
-  // Runs the migration until it is committed or aborted, this node no longer leads, or the thread is stopping.
+  // Runs the migration until it is committed or aborted, this node no longer leads, or the thread
+  // is stopping.
   void Run();
 
  private:
@@ -76,7 +80,8 @@ class Export {
   Status Perform(const ExportDriver::Action& action);
   void AwaitResume(Phase phase) const;
 
-  // Sends all keys, and then the changes until few are left. Returns ok once the slots may be frozen.
+  // Sends all keys, and then the changes until few are left. Returns ok once the slots may be
+  // frozen.
   Status Copy();
   // Sends the changes until few are left.
   Status CatchUp();
@@ -89,9 +94,11 @@ class Export {
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
-  // Returns an error if the target's time in `reply` is too far from this shard's, or if this shard's clock has jumped.
+  // Returns an error if the target's time in `reply` is too far from this shard's, or if this
+  // shard's clock has jumped.
   Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
-  // Decides whether to resend a request that failed with `error`. Returns ok after a short pause, or the final error.
+  // Decides whether to resend a request that failed with `error`. Returns ok after a short pause,
+  // or the final error.
   Status MayRetry(const Status& error);
   int64_t TimeoutMs() const;
 
@@ -119,8 +126,9 @@ struct MigrationStats {
   int64_t last_wait_us = 0;  // From the last freeze to the target's activation.
 };
 
-// Runs this shard's outgoing migrations. One background thread copies the keys, and another tells the targets the
-// outcomes, so that a long copy does not delay those messages. One thread calls Start and Stop.
+// Runs this shard's outgoing migrations. One background thread copies the keys, and another tells
+// the targets the outcomes, so that a long copy does not delay those messages. One thread calls
+// Start and Stop.
 class Migrator {
  public:
   // Create before the node starts.
@@ -130,18 +138,20 @@ class Migrator {
   void Stop();
   MigrationStats stats() const;
 
-  // Queues a migration, and waits until it is in the log. Returns kInvalidArgument if the shard does not own the
-  // slots, migrates one of them already, or does not know the target.
+  // Queues a migration, and waits until it is in the log. Returns kInvalidArgument if the shard
+  // does not own the slots, migrates one of them already, or does not know the target.
   Status Begin(ShardId target, const SlotSet& slots);
-  // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there is none.
+  // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there
+  // is none.
   Status Cancel();
-  // Keeps migrations from freezing and handing over slots for `duration_ms`. Replaces an earlier hold with this id.
-  // Returns kBusy if a handover is still running; the hold is set nevertheless.
+  // Keeps migrations from freezing and handing over slots for `duration_ms`. Replaces an earlier
+  // hold with this id. Returns kBusy if a handover is still running; the hold is set nevertheless.
   Status Hold(uint64_t id, int64_t duration_ms);
   std::shared_ptr<const ShardState> state() const { return local_.store->state(); }
   // Returns the name of the shard's leader, as far as it is known, or an empty string.
   std::string LeaderName(ShardId id) const;
-  // Pauses migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt resumes them.
+  // Pauses migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt resumes
+  // them.
   void Pause(std::optional<Phase> phase) { controls_.pause = phase.value_or(Phase::kQueued); }
 
  private:

@@ -36,7 +36,8 @@ Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys
   return local_.waiter->SendToLeader(to, method, std::move(bytes), timeout_ms);
 }
 
-// Does nothing if the witness is the target, which logs the commit anyway when it activates the slots.
+// Does nothing if the witness is the target, which logs the commit anyway when it activates the
+// slots.
 Status Channel::SendToWitness(const Migration& migration) const {
   constexpr int64_t kTimeoutMs = 2000;
   const ShardId witness = WitnessOf(migration.source, local_.store->state()->directory);
@@ -102,11 +103,13 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
   return kind == StepKind::kBegin ? Status() : channel_.Sync();
 }
 
-// Proposes a chunk, and replies once it is applied. It waits for no sync, because the sync of kReady covers all chunks.
+// Proposes a chunk, and replies once it is applied. It waits for no sync, because the sync of
+// kReady covers all chunks.
 void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
   if (!request.urgent && local_.node->proposer().holds_bulk())
     return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
-  // Refuse the chunk while old keys are being purged. Applying would refuse it too, but each retry would fill the log.
+  // Refuse the chunk while old keys are being purged. Applying would refuse it too, but each retry
+  // would fill the log.
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (const Migration* const import = CurrentImport(*state);
       import != nullptr && state->garbage.Overlaps(import->slots))
@@ -155,7 +158,8 @@ Status StepServer::Reserve(uint64_t bytes) {
   for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
     if (memory_.Take(MemoryLimit(), bytes)) return {};
     if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
-    // If nothing can be evicted, try once more, because clients' writes may have evicted enough meanwhile.
+    // If nothing can be evicted, try once more, because clients' writes may have evicted enough
+    // meanwhile.
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
     // Wait for the evictions by logging an empty record after them. Otherwise the next attempt
     // could choose the same keys, and count their bytes twice.
@@ -183,8 +187,9 @@ void StepServer::Purge() {
   });
 }
 
-// Asks the source about an idle import, and gives it up after ten minutes of silent copying. This matters only
-// if the source is gone or has lost its log, because otherwise the source ends the migration.
+// Asks the source about an idle import, and gives it up after ten minutes of silent copying. This
+// matters only if the source is gone or has lost its log, because otherwise the source ends the
+// migration.
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;

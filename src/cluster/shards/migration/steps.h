@@ -21,7 +21,8 @@ struct StepRequest {
   Step step;
   // Memory needed by the slots of a kBegin, or the keys of a kChunk.
   uint64_t growth_bytes = 0;
-  // The source's feature level and commands::SharedVersion. The target refuses the slots until it has reached both.
+  // The source's feature level and commands::SharedVersion. The target refuses the slots until it
+  // has reached both.
   uint64_t feature_level = 0;
   uint64_t shared_version = 0;
   bool urgent = false;  // The slots are frozen, so the chunk does not yield to clients.
@@ -49,7 +50,8 @@ class Channel {
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
-  // Makes this shard's witness (cluster/shards/core/check_in.h) log and sync a committed migration. All errors are kBusy.
+  // Makes this shard's witness (cluster/shards/core/check_in.h) log and sync a committed migration.
+  // All errors are kBusy.
   Status SendToWitness(const Migration& migration) const;
 
   int64_t NowMs() const { return local_.NowMs(); }
@@ -79,8 +81,8 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
-  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that an import that must fail evicts no
-  // keys.
+  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that an import
+  // that must fail evicts no keys.
   Status CheckFreeSpace(uint64_t bytes) const;
   // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.
   Status Reserve(uint64_t bytes);

@@ -205,7 +205,8 @@ void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
 
 namespace {
 
-// Bounds the nodes that one call tries. The shard's size does not, because redirects may name unlisted nodes.
+// Bounds the nodes that one call tries. The shard's size does not, because redirects may name
+// unlisted nodes.
 constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace

@@ -46,7 +46,8 @@ struct Group {
   static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
 };
 
-// Gives the bus this node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
+// Gives the bus this node's state, leader and peers. Implementations are thread-safe, and never
+// wait for a disk.
 class Self {
  public:
   virtual ~Self() = default;
@@ -55,7 +56,8 @@ class Self {
   virtual uint64_t id() const = 0;
   // Returns the id of the shard's leader, or 0. Takes no lock.
   virtual uint64_t leader() const = 0;
-  // Returns true once this node knows that it was removed, or that a recovery has replaced its shard. Takes no lock.
+  // Returns true once this node knows that it was removed, or that a recovery has replaced its
+  // shard. Takes no lock.
   virtual bool fenced() const = 0;
   // group, leadership and peers take the lock of the Raft core.
   virtual Group group() const = 0;
@@ -117,7 +119,8 @@ class Bus final : private raft::Callee {
  public:
   // Passes the result to the caller. An error keeps its code and its message.
   using Reply = std::function<void(Result<std::string>)>;
-  // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is gone.
+  // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is
+  // gone.
   using Handler = std::function<void(std::string request, Reply reply)>;
   struct Delivery {
     bool maybe_handled =
@@ -126,16 +129,16 @@ class Bus final : private raft::Callee {
   };
   using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
 
-  // Create the bus before the transport starts, and destroy it after that has stopped. The pointers must
-  // outlive it.
+  // Create the bus before the transport starts, and destroy it after that has stopped. The pointers
+  // must outlive it.
   Bus(raft::Calls* calls, const Self* self);
 
   // Call these before the server starts. A handler of HandleOnLeader runs only on the shard's
   // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // While this node is uninitialized, calls `watch` with the shard to which each caller thinks this node belongs. Call
-  // before the server starts.
+  // While this node is uninitialized, calls `watch` with the shard to which each caller thinks this
+  // node belongs. Call before the server starts.
   void WatchWhileUninitialized(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
   // one method to one address arrive in order. The bus's own errors are:
@@ -143,15 +146,17 @@ class Bus final : private raft::Callee {
   // - kConfig: the node refuses this one or belongs to another cluster, or this node is fenced;
   // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
-  // Works like Call, but tells `done` whether the request may have been handled, so that the caller can try another
-  // node. The request is not copied. Unless `shard` is kNoShard, a node of another shard refuses with kConfig.
+  // Works like Call, but tells `done` whether the request may have been handled, so that the caller
+  // can try another node. The request is not copied. Unless `shard` is kNoShard, a node of another
+  // shard refuses with kConfig.
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // Returns the generation id of a later recovery of this shard, if another node has named one since the last call.
-  // Otherwise returns 0.
+  // Returns the generation id of a later recovery of this shard, if another node has named one
+  // since the last call. Otherwise returns 0.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
-  // Returns the last node of another shard that called while this node's directory listed no other shard.
+  // Returns the last node of another shard that called while this node's directory listed no other
+  // shard.
   std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -161,7 +166,8 @@ class Bus final : private raft::Callee {
 
   raft::Calls& calls_;
   const Self& self_;
-  // The value for TakeSuccessor. Shared with running calls, which may end after the bus is destroyed.
+  // The value for TakeSuccessor. Shared with running calls, which may end after the bus is
+  // destroyed.
   const std::shared_ptr<std::atomic<uint64_t>> successor_ =
       std::make_shared<std::atomic<uint64_t>>(0);
   mutable Mutex mu_;
@@ -172,14 +178,16 @@ class Bus final : private raft::Callee {
   std::function<void(ShardId)> watch_;
 };
 
-// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It reports the callers, because a
-// node whose disk predates the shards learns only from their calls that it belongs to a shard.
+// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It reports
+// the callers, because a node whose disk predates the shards learns only from their calls that it
+// belongs to a shard.
 class RefusingBus final : private raft::Callee {
  public:
   // Receives the group of each caller from another shard, on the transport's thread.
   using Watch = std::function<void(const Group&)>;
 
-  // Create it before the transport starts, and destroy it after that has stopped. `calls` must outlive it.
+  // Create it before the transport starts, and destroy it after that has stopped. `calls` must
+  // outlive it.
   RefusingBus(raft::Calls* calls, Watch watch);
 
  private:
@@ -191,27 +199,29 @@ class RefusingBus final : private raft::Callee {
 // Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
 class Router {
  public:
-  // A leader that has not been confirmed for this long may be replaced by one with a lower term, because a shard that
-  // was restored from a backup may have lower terms than before.
+  // A leader that has not been confirmed for this long may be replaced by one with a lower term,
+  // because a shard that was restored from a backup may have lower terms than before.
   static constexpr int64_t kTermTrustedMs = 3000;
 
-  // The pointers must outlive the router, and the router must exist until the transport has stopped.
+  // The pointers must outlive the router, and the router must exist until the transport has
+  // stopped.
   Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
 
   // Records the leader of a term, unless that of a later term is known. Ignores node 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
-  // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
+  // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown
+  // shard.
   std::optional<NodeInfo> LeaderOf(ShardId shard) const;
   // Returns the result of LeaderOf for the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Sends a request to the leader of `shard`, which may be this node's own, and calls `done` as Bus::Call does. Follows
-  // redirects from nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound for an unknown
-  // shard.
+  // Sends a request to the leader of `shard`, which may be this node's own, and calls `done` as
+  // Bus::Call does. Follows redirects from nodes that do not lead. Fails with kNotLeader if none
+  // leads, and with kNotFound for an unknown shard.
   //
-  // Another node is tried only if the request has certainly not been handled. If it may have been, the call fails with
-  // kNetwork, and the next call starts with another node. Requests keep their order only while the node that is tried
-  // first is the leader.
+  // Another node is tried only if the request has certainly not been handled. If it may have been,
+  // the call fails with kNetwork, and the next call starts with another node. Requests keep their
+  // order only while the node that is tried first is the leader.
   void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                   Bus::Reply done);
 

@@ -24,7 +24,8 @@ namespace kiwi::shards {
 namespace {
 
 constexpr std::chrono::milliseconds kInterruptCheckPeriod(20);
-// Poll's pause grows by this step. It starts short, because clients of frozen slots wait for AwaitSynced.
+// Poll's pause grows by this step. It starts short, because clients of frozen slots wait for
+// AwaitSynced.
 constexpr int64_t kPauseStepUs = 500;
 
 Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
@@ -121,7 +122,8 @@ bool Waiter::Repeat(FunctionRef<bool()> step) {
   const scheduler::WorkerPool::LongWait wait;
   while (!step()) {
     if (interrupted_) return false;
-    // Apply entries here if no thread has replaced this worker: all workers may be waiting for those entries.
+    // Apply entries here if no thread has replaced this worker: all workers may be waiting for
+    // those entries.
     if (wait.lacks_substitute()) node_.ApplyCommitted(MayBlock::kYes);
   }
   return true;
@@ -216,7 +218,8 @@ double EvictableShare(keyspace::Keyspace& keyspace) {
     return 0;
   const bool needs_expiry = IsVolatile(policy);
 
-  // Every key has about the same chance to be drawn. The seed is fixed, so the result changes only with the data.
+  // Every key has about the same chance to be drawn. The seed is fixed, so the result changes only
+  // with the data.
   constexpr uint64_t kSamples = 1024;
   constexpr int kDrawsMax = 16;
   const uint64_t stride = CountServedKeys(keyspace) / kSamples + 1;

@@ -49,7 +49,8 @@ class Waiter {
   Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
   Result<std::string> Await(Pending& pending);
 
-  // Waits until this node has applied all that its shard has committed, or fails with kBusy or kUnavailable.
+  // Waits until this node has applied all that its shard has committed, or fails with kBusy or
+  // kUnavailable.
   Status AwaitApplied();
   // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
   Status AwaitSynced(int64_t timeout_ms);
@@ -58,9 +59,11 @@ class Waiter {
   bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
 
  private:
-  // Calls `begin` with a callback, and returns a future for the value that is passed to this callback.
+  // Calls `begin` with a callback, and returns a future for the value that is passed to this
+  // callback.
   Pending Begin(FunctionRef<void(Bus::Reply)> begin);
-  // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is interrupted.
+  // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is
+  // interrupted.
   bool Repeat(FunctionRef<bool()> step);
 
   raft::Node& node_;
@@ -70,7 +73,8 @@ class Waiter {
   std::atomic<bool> interrupted_{false};
 };
 
-// Decodes a request or a reply. It passes an error on, and returns kSerialization for malformed bytes.
+// Decodes a request or a reply. It passes an error on, and returns kSerialization for malformed
+// bytes.
 template <typename T>
 Result<T> DecodeMessage(const Result<std::string>& bytes) {
   if (!bytes.ok()) return bytes.status();
@@ -80,8 +84,8 @@ Result<T> DecodeMessage(const Result<std::string>& bytes) {
   return *std::move(value);
 }
 
-// The parts of this node that the shard's services use. All of them outlive the services. The bus and the Raft node
-// stop after the services, and may call back until then.
+// The parts of this node that the shard's services use. All of them outlive the services. The bus
+// and the Raft node stop after the services, and may call back until then.
 struct LocalShard {
   raft::Node* node = nullptr;
   keyspace::Keyspace* keyspace = nullptr;
@@ -94,11 +98,12 @@ struct LocalShard {
   identity::Nodes* nodes = nullptr;
   const std::atomic<bool>* serving = nullptr;
 
-  // Returns false until another shard has confirmed that this one is not an older copy (cluster/shards/core/check_in.h).
+  // Returns false until another shard has confirmed that this one is not an older copy
+  // (cluster/shards/core/check_in.h).
   bool serves() const { return *serving; }
   Status CheckServes() const;  // Returns kBusy unless serves().
-  // Returns the users, functions and settings. The version is 0 while a new cluster lacks its configured users or
-  // settings. Waits for a stripe.
+  // Returns the users, functions and settings. The version is 0 while a new cluster lacks its
+  // configured users or settings. Waits for a stripe.
   SharedCopy ReadShared() const;
   int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
 
@@ -113,8 +118,8 @@ struct LocalShard {
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 
-// Returns the bytes of each slot, even of those that this shard does not own. Locks each stripe in turn, so the caller
-// must hold none.
+// Returns the bytes of each slot, even of those that this shard does not own. Locks each stripe in
+// turn, so the caller must hold none.
 std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace);
 
 // Estimates from a sample which fraction of the served bytes maxmemory-policy may evict. Returns 0

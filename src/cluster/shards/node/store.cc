@@ -9,7 +9,8 @@
 namespace kiwi::shards {
 namespace {
 
-// Converts a write's result to the codes that Store::Propose documents, without the error's first word.
+// Converts a write's result to the codes that Store::Propose documents, without the error's first
+// word.
 Status StatusOfReply(const request::WriteResult& reply) {
   if (reply.ok()) return {};
   StatusCode code = reply.status().code();

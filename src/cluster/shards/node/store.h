@@ -19,8 +19,8 @@
 
 namespace kiwi::shards {
 
-// The ACL user in whose name a change is logged, with the digest of that user's record on the client's node. `user` is
-// empty for the server's own changes.
+// The ACL user in whose name a change is logged, with the digest of that user's record on the
+// client's node. `user` is empty for the server's own changes.
 struct Actor {
   std::string user;
   uint64_t digest = 0;
@@ -44,13 +44,16 @@ class Store final : public keyspace::RecordListener {
   // no stripe lock. Call before the node starts.
   void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
 
-  // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It gets:
+  // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It
+  // gets:
   // - ok, if this node has applied the command and the reply is no error;
   // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR;
   // - kUnavailable, if the proposal has failed. It may take effect all the same.
-  // If the command adds `growth` bytes of keys, it gets a lower priority, and yields to the writes of clients.
+  // If the command adds `growth` bytes of keys, it gets a lower priority, and yields to the writes
+  // of clients.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
-  // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the command is applied.
+  // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the
+  // command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
   // Proposes a command for the client that this thread serves, so that the log checks its user's
   // rights, and waits for the result of Propose. The caller must hold no stripe, and must not be a

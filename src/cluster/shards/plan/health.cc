@@ -15,10 +15,12 @@ constexpr uint64_t kUnlimited = std::numeric_limits<uint64_t>::max();
 // A tenth of the memory and of the disk is kept in reserve, up to these sizes.
 constexpr uint64_t kMemoryReserveMax = uint64_t{2} << 30;
 constexpr uint64_t kDiskReserveMax = uint64_t{4} << 30;
-// A node's disk holds its data up to three times: in the log, in the last checkpoint, and in the next one.
+// A node's disk holds its data up to three times: in the log, in the last checkpoint, and in the
+// next one.
 constexpr uint64_t kCopiesOnDisk = 3;
 
-// The peers' medians are raised to at least these values, so that a node below them never counts as slow.
+// The peers' medians are raised to at least these values, so that a node below them never counts as
+// slow.
 constexpr uint64_t kUsualSyncUs = 10'000;
 constexpr uint64_t kUsualLagMs = 1000;
 constexpr uint64_t kUsualLoadPercent = 100;
@@ -31,7 +33,8 @@ struct Usual {
   uint64_t load_percent = 0;
 };
 
-// Returns the lower middle value if the count is even, so that a slow node with one peer stands out.
+// Returns the lower middle value if the count is even, so that a slow node with one peer stands
+// out.
 uint64_t LowerMedian(std::vector<uint64_t> values) {
   if (values.empty()) return 0;
   const auto middle = values.begin() + static_cast<ptrdiff_t>((values.size() - 1) / 2);
@@ -160,8 +163,8 @@ std::vector<ShardSurvey> Survey(const Snapshot& snapshot) {
   AttachReports(snapshot.reports, &shards);
   for (ShardSurvey& shard : shards) AttachFollowers(&shard);
 
-  // Compare a node with the members of its shard, which write the same data. Compare a shard's only node with all
-  // nodes.
+  // Compare a node with the members of its shard, which write the same data. Compare a shard's only
+  // node with all nodes.
   const Usual everywhere = UsualOf(shards);
   for (ShardSurvey& shard : shards) {
     const Usual peers = shard.nodes.size() > 1 ? UsualOf({&shard, 1}) : everywhere;

@@ -1,7 +1,8 @@
 // Scores the health of nodes from 0 to 100. The score is the worst of these parts:
 //
 // - A fault gives 0, and so does silence.
-// - Sync time and lag are compared with the median of the node's peers, so that a busy cluster does not look ill.
+// - Sync time and lag are compared with the median of the node's peers, so that a busy cluster does
+// not look ill.
 //   Twice the median still gives 100, and four times gives 50.
 // - The machine's load is compared in the same way, but never gives less than 60.
 // - Free memory and disk space give 100 down to a reserve, and 0 when nothing is left.
@@ -49,11 +50,12 @@ struct ShardSurvey {
   const NodeSurvey* Leader() const;
 };
 
-// Matches the reports with the nodes of the directory, and scores each node. The result has the directory's
-// order, and points into `snapshot`.
+// Matches the reports with the nodes of the directory, and scores each node. The result has the
+// directory's order, and points into `snapshot`.
 std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
 
-// Scores a node by its fault, free memory and free disk space, which need no comparison with its peers.
+// Scores a node by its fault, free memory and free disk space, which need no comparison with its
+// peers.
 Health ScoreAlone(const Vitals& vitals);
 
 // Returns why a spare should not be used now, or an empty string.
@@ -61,8 +63,9 @@ std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t FreeBytesOnMachine(const Vitals& vitals);
-// Returns how many more bytes of data fit on every reporting node of the shard, including under its maxmemory. If
-// IsCache is true, the shard's present data count as room, because they can be evicted.
+// Returns how many more bytes of data fit on every reporting node of the shard, including under its
+// maxmemory. If IsCache is true, the shard's present data count as room, because they can be
+// evicted.
 uint64_t FreeBytesInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
 bool IsCache(const ShardSurvey& shard);

@@ -53,7 +53,8 @@ int64_t Attempts::CooldownEndMs(const Policy& policy) const {
 std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
                                                const std::vector<ShardSurvey>& shards) {
   const int64_t now_ms = snapshot.now_ms;
-  // Cap the elapsed time, so that a pause of this process does not count as time that other nodes were ill or dead.
+  // Cap the elapsed time, so that a pause of this process does not count as time that other nodes
+  // were ill or dead.
   const int64_t elapsed_ms = std::min(now_ms - last_ms_.value_or(now_ms), kSilentMs);
   last_ms_ = now_ms;
   observed_ms_ += elapsed_ms;
@@ -62,7 +63,8 @@ std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
   std::vector<Outcome> outcomes;
   std::erase_if(begun_, [&](const Begun& begun) {
     const Report* const source = ReportSince(shards, begun.action.shard, begun.at_ms, now_ms);
-    // If the source was removed, its migration has succeeded, because only a shard without slots can be removed.
+    // If the source was removed, its migration has succeeded, because only a shard without slots
+    // can be removed.
     const bool removed = snapshot.directory.Find(begun.action.shard) == nullptr;
     if (!removed && (source == nullptr || source->migrating)) return false;
     outcomes.push_back({begun.action, removed || source->vitals.slots < begun.source_slots});
@@ -81,8 +83,9 @@ void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t ela
   ShardHistory& history = shards_[shard.info->id];
   const NodeSurvey* const leader = shard.Leader();
   if (leader != nullptr) {
-    // Restart the cooldown during a migration, and after an election, because a new leader may still be applying its
-    // log and report wrong sizes. The cooldown also lets an operator add several shards before slots begin to move.
+    // Restart the cooldown during a migration, and after an election, because a new leader may
+    // still be applying its log and report wrong sizes. The cooldown also lets an operator add
+    // several shards before slots begin to move.
     const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
     if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
     history.slots = leader->report->vitals.slots;
@@ -112,7 +115,8 @@ void History::Note(const Action& action, bool ok, int64_t now_ms) {
   }
 }
 
-// Records a migration's result. After a failure both source and target back off, because either may have caused it.
+// Records a migration's result. After a failure both source and target back off, because either may
+// have caused it.
 void History::EndMigration(const Action& action, bool ok, int64_t now_ms) {
   for (const ShardId id : {action.shard, action.target}) {
     shards_[id].migrations.Note(ok, now_ms);
@@ -139,14 +143,15 @@ namespace {
 
 // Chooses the migrations that even out the data.
 //
-// A slot weighs its bytes plus 1 KB, so shards with hardly any data get equal numbers of slots without a special
-// rule. Each shard aims at an equal share of the weight. A shard with one slot above that
-// share aims at keeping only this slot, and the others share the rest.
+// A slot weighs its bytes plus 1 KB, so shards with hardly any data get equal numbers of slots
+// without a special rule. Each shard aims at an equal share of the weight. A shard with one slot
+// above that share aims at keeping only this slot, and the others share the rest.
 //
-// Except for draining, a migration must leave its target clearly lighter than its source was. This lowers the
-// sum of the squared weights, so migrations come to an end while the data stay the same.
+// Except for draining, a migration must leave its target clearly lighter than its source was. This
+// lowers the sum of the squared weights, so migrations come to an end while the data stay the same.
 
-// A shard as the slot balancer sees it. `slots`, `bytes` and `largest_slot_bytes` cover the slots that it owns.
+// A shard as the slot balancer sees it. `slots`, `bytes` and `largest_slot_bytes` cover the slots
+// that it owns.
 struct ShardLoad {
   ShardId id = kNoShard;
   uint64_t slots = 0;
@@ -203,7 +208,8 @@ Scale Weigh(const std::vector<ShardLoad>& shards) {
     total += scale.shards.back().weight;
     if (!shard.draining) largest.push_back(WeightOf(shard.largest_slot_bytes));
   }
-  // A slot that outweighs the equal share gets a shard to itself. Leave both out when computing the others' share.
+  // A slot that outweighs the equal share gets a shard to itself. Leave both out when computing the
+  // others' share.
   std::ranges::sort(largest);
   const auto share = [&] {
     return total / static_cast<double>(std::max<size_t>(1, largest.size()));
@@ -272,8 +278,8 @@ class SlotPicker {
     return nullptr;
   }
 
-  // Adds slots to `picked`, starting at one end of the range and skipping those that are too large. Returns false once
-  // `picked` is full.
+  // Adds slots to `picked`, starting at one end of the range and skipping those that are too large.
+  // Returns false once `picked` is full.
   bool TakeFrom(const SlotRange& range, Picked* picked) const {
     const uint64_t* const sizes = SizesOf(range);
     const uint64_t bytes_max = std::min(limits_.bytes_max, limits_.room_bytes);
@@ -302,7 +308,8 @@ class SlotPicker {
     return end_run();
   }
 
-  // Returns the smallest single slot within the weight limits and the target's room, even if it exceeds Limits::wanted.
+  // Returns the smallest single slot within the weight limits and the target's room, even if it
+  // exceeds Limits::wanted.
   std::optional<Picked> PickOne(const SlotSet& candidates) const {
     std::optional<Picked> best;
     for (const SlotRange& range : candidates.ranges()) {
@@ -323,14 +330,15 @@ class SlotPicker {
   const Limits limits_;
 };
 
-// Returns how much the source should give to the target, or nullopt for nothing. `patient` means that a busy shard may
-// soon be a better partner, so a migration is made only if both sides need it.
+// Returns how much the source should give to the target, or nullopt for nothing. `patient` means
+// that a busy shard may soon be a better partner, so a migration is made only if both sides need
+// it.
 std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, double share,
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
-  // A cache cannot evict keys that are still arriving. Limit the migration to a quarter of its room, so that it still
-  // has enough other keys to choose the least useful ones from.
+  // A cache cannot evict keys that are still arriving. Limit the migration to a quarter of its
+  // room, so that it still has enough other keys to choose the least useful ones from.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -472,7 +480,8 @@ bool CanLead(const NodeSurvey& node) {
   return node.info->voter && node.health.well() && node.seen != nullptr && node.seen->caught_up;
 }
 
-// Makes one decision. Tries the duties listed in planner.h in order, and takes the first action that one returns.
+// Makes one decision. Tries the duties listed in planner.h in order, and takes the first action
+// that one returns.
 class Planner {
  public:
   Planner(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards, const History& history,
@@ -509,7 +518,8 @@ class Planner {
 
   std::optional<Candidate> BestSpare(const ShardSurvey& shard, const NodeSurvey& old) const;
   ShardLoad LoadOf(const ShardSurvey& shard, SlotSet owned) const;
-  // Returns true if the cooldown of the given kind of attempts has ended, and the shard's leader has reported since.
+  // Returns true if the cooldown of the given kind of attempts has ended, and the shard's leader
+  // has reported since.
   bool CooledDown(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
     const NodeSurvey* const leader = shard.Leader();
     return leader != nullptr && snapshot_.now_ms - leader->report_age_ms >=
@@ -525,7 +535,8 @@ class Planner {
   bool Dead(const ShardSurvey& shard, const NodeSurvey& node) const {
     return !node.heard() && history_.Of(shard.info->id, node.info->id).dead_ms >= policy_.dead_ms;
   }
-  // Records why a duty cannot act. Keeps only the first reason, because the most urgent duty runs first.
+  // Records why a duty cannot act. Keeps only the first reason, because the most urgent duty runs
+  // first.
   std::nullopt_t Blocked(std::string obstacle) {
     if (decision_.obstacle.empty()) decision_.obstacle = std::move(obstacle);
     return std::nullopt;
@@ -538,7 +549,8 @@ class Planner {
   Decision decision_;
 };
 
-// Returns false if reports are missing or too many voters look ill. Ignores learners, because new ones start silent.
+// Returns false if reports are missing or too many voters look ill. Ignores learners, because new
+// ones start silent.
 bool Planner::TrustsReports() {
   size_t voters = 0;
   size_t ill = 0;
@@ -634,7 +646,8 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
               "it replaces the leader");
 }
 
-// Returns the free spare that shares its zone and host with the fewest other voters. The shard must have a leader.
+// Returns the free spare that shares its zone and host with the fewest other voters. The shard must
+// have a leader.
 std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
                                                      const NodeSurvey& old) const {
   std::optional<Candidate> best;
@@ -676,7 +689,8 @@ Planner::Next Planner::ReplaceDead() {
   return std::nullopt;
 }
 
-// Replaces a voter that shares a zone or host. This is costly and not urgent, so it waits for all other replacements.
+// Replaces a voter that shares a zone or host. This is costly and not urgent, so it waits for all
+// other replacements.
 Planner::Next Planner::SpreadReplicas() {
   const std::vector<Spare>& spares = snapshot_.directory.spares;
   const auto reserved = [](const Spare& spare) { return spare.shard != kNoShard; };
@@ -685,7 +699,8 @@ Planner::Next Planner::SpreadReplicas() {
     const auto sound = [](const NodeSurvey& node) { return node.reports() && !node.health.ill(); };
     if (shard.info->draining || !std::ranges::all_of(shard.nodes, sound)) continue;
     if (!CooledDown(shard, &ShardHistory::replacements)) continue;
-    // Replacing followers is enough, because the leader can share its host or zone only with a follower.
+    // Replacing followers is enough, because the leader can share its host or zone only with a
+    // follower.
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.info->voter || &node == shard.Leader()) continue;
       const Crowding now = CrowdingOf(node.report->vitals, shard, node);
@@ -727,8 +742,8 @@ Planner::Next Planner::RelieveIllLeader() {
   return std::nullopt;
 }
 
-// Evens out the leaders over the hosts. All shards share one cooldown, so that the reports reflect the last transfer.
-// Migrating shards are skipped, because a transfer would fail the migration.
+// Evens out the leaders over the hosts. All shards share one cooldown, so that the reports reflect
+// the last transfer. Migrating shards are skipped, because a transfer would fail the migration.
 Planner::Next Planner::SpreadLeaders() {
   std::map<std::string_view, int> leaders;
   for (const ShardSurvey& shard : shards_) {
@@ -767,10 +782,12 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
   const ShardHistory& past = history_.Of(shard.info->id);
   const auto sizes = snapshot_.sizes.find(shard.info->id);
   const bool measured = sizes != snapshot_.sizes.end();
-  // The directory learns of a migration after the shard does, so `owned` may disagree with the shard's own figures.
+  // The directory learns of a migration after the shard does, so `owned` may disagree with the
+  // shard's own figures.
   const bool behind = owned.size() != vitals.slots || (measured && sizes->second.slots != owned);
   const bool rested = CooledDown(shard, &ShardHistory::migrations);
-  // A shard that backs off after a failure, or is replacing a member, neither gives nor takes slots for now.
+  // A shard that backs off after a failure, or is replacing a member, neither gives nor takes slots
+  // for now.
   const bool available = (rested || past.migrations.failures == 0) && !Replacing(shard);
   return {.id = shard.info->id,
           .slots = vitals.slots,
@@ -838,7 +855,8 @@ void Measure(const SlotSet& owned, const std::vector<uint64_t>& slot_bytes, Slot
   load->sizes = sizes;
 }
 
-// Joins the sizes from all shards into one vector, indexed by slot. Returns kBusy unless each slot appears once.
+// Joins the sizes from all shards into one vector, indexed by slot. Returns kBusy unless each slot
+// appears once.
 Result<std::vector<uint64_t>> JoinSizes(const Snapshot& snapshot) {
   std::vector<uint64_t> slot_bytes(kSlotCount);
   SlotSet covered;
@@ -895,8 +913,9 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
                   fmt::format("no other shard has space for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
   }
-  // Report an error if only a lack of space leaves the plan empty, because an empty plan means balance. Skip this check
-  // while a shard drains, so that a full shard does not block the removal of another one.
+  // Report an error if only a lack of space leaves the plan empty, because an empty plan means
+  // balance. Skip this check while a shard drains, so that a full shard does not block the removal
+  // of another one.
   if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
     for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();
     if (const auto wanted = ChooseMigration(loads, policy.migration_bytes).action) {

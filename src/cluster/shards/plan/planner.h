@@ -10,8 +10,8 @@
 // A replacement begins by reserving its spare in the directory. Each further step follows from the
 // shard's members, so any later leader of the first shard can continue it.
 //
-// The planner does nothing while more than a third of the voters look ill, because the fault may then lie with the node
-// on which it runs.
+// The planner does nothing while more than a third of the voters look ill, because the fault may
+// then lie with the node on which it runs.
 #pragma once
 
 #include <cstddef>
@@ -36,8 +36,8 @@ struct Attempts {
   int failures = 0;  // since the last success
 
   void Note(bool ok, int64_t now_ms);
-  // Returns the time at which the cooldown after the last attempt ends. Each consecutive failure doubles the cooldown,
-  // up to a factor of 64.
+  // Returns the time at which the cooldown after the last attempt ends. Each consecutive failure
+  // doubles the cooldown, up to a factor of 64.
   int64_t CooldownEndMs(const Policy& policy) const;
 };
 
@@ -117,13 +117,14 @@ struct Decision {
   bool balanced = false;           // No migration runs, and none would improve the balance.
 };
 
-// Chooses the balancer's next action. `shards` is Survey(snapshot), and `history` must have observed both.
+// Chooses the balancer's next action. `shards` is Survey(snapshot), and `history` must have
+// observed both.
 Decision PlanNext(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards,
                   const History& history, const Policy& policy);
 
-// Returns all migrations that would empty the draining shards and even out the others, in the order in which
-// they can run. Returns kBusy unless Snapshot::sizes covers each shard and each slot, and kNoSpace if a draining
-// shard cannot be emptied, or if only a lack of space leaves the plan empty.
+// Returns all migrations that would empty the draining shards and even out the others, in the order
+// in which they can run. Returns kBusy unless Snapshot::sizes covers each shard and each slot, and
+// kNoSpace if a draining shard cannot be emptied, or if only a lack of space leaves the plan empty.
 Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& policy);
 
 }  // namespace kiwi::shards

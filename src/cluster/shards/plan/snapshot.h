@@ -1,4 +1,5 @@
-// The facts from which the planner decides, and the actions that it chooses from. All are plain values.
+// The facts from which the planner decides, and the actions that it chooses from. All are plain
+// values.
 #pragma once
 
 #include <cstdint>

@@ -83,7 +83,8 @@ Status PublishSender::Start() {
 
 void PublishSender::NoteState() {
   const std::shared_ptr<const ShardState> state = local_.self->state();
-  // A shard that the directory does not list misses changes of users, so it must not relay its clients' messages.
+  // A shard that the directory does not list misses changes of users, so it must not relay its
+  // clients' messages.
   active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
 }
 
@@ -138,7 +139,8 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
   CountDropped(target.outbox.Expire(now_ms), shard.id);
   if (target.outbox.empty() || now_ms < target.retry_ms) return;
 
-  // Each sender starts with a different node of the shard, to spread the work of forwarding batches to its members.
+  // Each sender starts with a different node of the shard, to spread the work of forwarding batches
+  // to its members.
   auto node = std::ranges::find(shard.nodes, target.node, &NodeInfo::id);
   if (node == shard.nodes.end()) {
     node = shard.nodes.begin() + static_cast<ptrdiff_t>((head_.node - 1) % shard.nodes.size());
@@ -187,7 +189,8 @@ constexpr int64_t kSkipMemberMs = 50;
 PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
     : local_(local), pubsub_(*pubsub) {
   local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted one may be subscribed.
+    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted one may
+    // be subscribed.
     reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
   });
 }
@@ -203,7 +206,8 @@ Result<std::string> PublishReceiver::OnBatch(std::string_view request) {
     auto& [channel, text] = messages.emplace_back();
     if (!GetLengthPrefixed(&in, &channel) || !GetLengthPrefixed(&in, &text)) return malformed();
   }
-  // Forward a resent batch to the other members too, because its first receiver may not have reached all of them.
+  // Forward a resent batch to the other members too, because its first receiver may not have
+  // reached all of them.
   if (!head.passed_on) PassOn(head, request, messages.size());
   if (IsNew(head)) {
     for (const auto& [channel, text] : messages) pubsub_.DeliverRelayed(channel, text);

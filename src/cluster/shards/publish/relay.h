@@ -38,7 +38,8 @@ struct PublishHead {
   static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }
 };
 
-// A batch takes no further message once it has this size, because delivering it blocks the transport's thread.
+// A batch takes no further message once it has this size, because delivering it blocks the
+// transport's thread.
 inline constexpr size_t kPublishBatchBytes = 64 << 10;
 
 // Returns how long a node may take to confirm a batch of this size.
@@ -133,7 +134,8 @@ class PublishReceiver {
 
  private:
   Result<std::string> OnBatch(std::string_view request);
-  // Records the batch's number. Returns false if this batch or a later one of the same sender has already arrived.
+  // Records the batch's number. Returns false if this batch or a later one of the same sender has
+  // already arrived.
   bool IsNew(const PublishHead& head);
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
 

@@ -48,7 +48,8 @@ commands::SharedOutcome FailedChange(std::string_view error) {
 }  // namespace
 
 commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& change) {
-  // A change that gets no reply has an unknown outcome, so it is sent only to a leader that has just answered.
+  // A change that gets no reply has an unknown outcome, so it is sent only to a leader that has
+  // just answered.
   if (const Status reached = AwaitFirstShard(); !reached.ok()) {
     return FailedChange(fmt::format(
         "ERR nothing was changed, because shard 1, which holds users, functions and settings, "
@@ -128,8 +129,8 @@ constexpr int64_t kRetryPauseNs = 100'000'000;
 // A shard that is up to date is asked again, because it may lose the end of its log or be restored.
 constexpr int64_t kRecheckPauseNs = 2'000'000'000;
 
-// Limits the shared state, which must fit into one request. Changes of up to kSmallChangeBytes are exempt, so that
-// users can still be deleted or restricted.
+// Limits the shared state, which must fit into one request. Changes of up to kSmallChangeBytes are
+// exempt, so that users can still be deleted or restricted.
 constexpr size_t kStateBytesMax = 32 << 20;
 constexpr size_t kSmallChangeBytes = 1024;
 
@@ -180,8 +181,8 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   local_.node->WakeLog();
 }
 
-// Logs a newer copy of the shared state, and replies with this shard's version. A shard that has not checked in refuses
-// the copy: the higher version would hide that its disks are outdated.
+// Logs a newer copy of the shared state, and replies with this shard's version. A shard that has
+// not checked in refuses the copy: the higher version would hide that its disks are outdated.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
   const auto done = [this, reply](const Status& status) {

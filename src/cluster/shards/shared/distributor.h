@@ -15,8 +15,8 @@
 
 namespace kiwi::shards {
 
-// Sends the changes that this node's clients make to users, functions or settings to shard 1, and waits until all
-// shards have them. Thread-safe; runs on its callers' threads.
+// Sends the changes that this node's clients make to users, functions or settings to shard 1, and
+// waits until all shards have them. Thread-safe; runs on its callers' threads.
 class ChangeForwarder final : public commands::SharedView {
  public:
   explicit ChangeForwarder(const LocalShard& local) : local_(local) {}
@@ -26,7 +26,8 @@ class ChangeForwarder final : public commands::SharedView {
 
  private:
   Status AwaitFirstShard();
-  // Waits until all shards have the version. Returns the names of those that still lack it, or an empty string.
+  // Waits until all shards have the version. Returns the names of those that still lack it, or an
+  // empty string.
   std::string AwaitShards(uint64_t version);
   bool AwaitOwnNode(uint64_t version);
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
@@ -53,7 +54,8 @@ class Distributor {
     bool failing = false;  // A warning was logged.
   };
 
-  // The users, functions and settings of shard 1, encoded as the request that is sent to the other shards.
+  // The users, functions and settings of shard 1, encoded as the request that is sent to the other
+  // shards.
   struct Snapshot {
     uint64_t version = 0;
     std::string request;

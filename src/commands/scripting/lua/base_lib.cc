@@ -105,8 +105,9 @@ int Unpack(lua_State* L) {
 
 // --- conversion to text ---
 
-// Returns the number that tostring shows for the object at index 1, in place of its address. Objects are numbered in
-// the order of first use and then kept alive, so the numbers reveal neither addresses nor garbage collections.
+// Returns the number that tostring shows for the object at index 1, in place of its address.
+// Objects are numbered in the order of first use and then kept alive, so the numbers reveal neither
+// addresses nor garbage collections.
 lua_Integer NumberOfObject(lua_State* L) {
   constexpr int kCountAt = 1;
   PushSlot(L, kObjectNumbers);
@@ -170,12 +171,14 @@ int LoadFailure(lua_State* L) {
   return 2;
 }
 
-// Compiles `text` for load and loadstring. Stops the collector meanwhile, because it could free strings that the parser
-// still uses (CVE-2025-49844).
+// Compiles `text` for load and loadstring. Stops the collector meanwhile, because it could free
+// strings that the parser still uses (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
-  // Also charge for the heap's size: restarting the collector makes it take a step, which may traverse a huge table.
+  // Also charge for the heap's size: restarting the collector makes it take a step, which may
+  // traverse a huge table.
   Charge(L, CompileWork(text) + static_cast<int64_t>(HeapOf(L).used / 64));
-  // Truncate the chunk's name, because Lua scans all of it for each error message but shows only its start.
+  // Truncate the chunk's name, because Lua scans all of it for each error message but shows only
+  // its start.
   constexpr size_t kNameBytesMax = 256;
   const std::string short_name(name, strnlen(name, kNameBytesMax));
   lua_gc(L, LUA_GCSTOP, 0);

@@ -35,7 +35,8 @@ struct Function {
 std::string ParseScriptHead(std::string_view text, uint32_t* flags);
 // Reads the first line of a library (#!lua name=…). Returns the error, or an empty string.
 std::string ParseLibraryHead(std::string_view text, std::string* name);
-// Returns true for a valid name of a library or function: one or more letters, digits and underscores.
+// Returns true for a valid name of a library or function: one or more letters, digits and
+// underscores.
 bool IsName(std::string_view name);
 
 }  // namespace kiwi::lua

@@ -22,7 +22,8 @@ namespace {
 constexpr uintptr_t kRangeAlignment = uintptr_t{1} << 32;
 constexpr size_t kGuardBytes = 64 << 10;  // a multiple of all page sizes
 constexpr size_t kRangeBytes = Heap::kBytes + 2 * kGuardBytes;
-// The space reserved for HeapState. It is fixed, so that adding a field does not change the addresses of blocks.
+// The space reserved for HeapState. It is fixed, so that adding a field does not change the
+// addresses of blocks.
 constexpr size_t kStateBytes = 1536;
 static_assert(sizeof(HeapState) <= kStateBytes);
 // Restore returns touched memory beyond this size to the system.
@@ -31,14 +32,16 @@ constexpr size_t kKeptBytes = 4 << 20;
 constexpr size_t kStep = 16;
 constexpr size_t kSmallMax = 1024;
 
-// In fuzz builds, a gap after each block exposes overflows. Other builds have none, since nodes must agree on layout.
+// In fuzz builds, a gap after each block exposes overflows. Other builds have none, since nodes
+// must agree on layout.
 #ifdef KIWI_HEAP_REDZONES
 constexpr size_t kRedzoneBytes = 16;
 #else
 constexpr size_t kRedzoneBytes = 0;
 #endif
 
-// Returns the size class. Classes are 16 bytes apart up to 1 KiB; above that, there are four for each doubling.
+// Returns the size class. Classes are 16 bytes apart up to 1 KiB; above that, there are four for
+// each doubling.
 size_t ClassOf(size_t size) {
   size += kRedzoneBytes;
   if (size <= kSmallMax) return (size + kStep - 1) / kStep;
@@ -59,8 +62,8 @@ void* Expose(void* block, size_t size, size_t bytes) {
   return block;
 }
 
-// In fuzz builds, fills a new block with Lua values that look like strings at an invalid address, so that reading an
-// uninitialized slot crashes.
+// In fuzz builds, fills a new block with Lua values that look like strings at an invalid address,
+// so that reading an uninitialized slot crashes.
 void* Scribble(void* block, size_t size) {
   if constexpr (kRedzoneBytes != 0) {
     constexpr uint64_t kWildString[] = {1, 4};
@@ -71,15 +74,17 @@ void* Scribble(void* block, size_t size) {
   return block;
 }
 
-// Reserves kRangeBytes of address space, at `hint` if that is free. Returns null if there is no room anywhere.
+// Reserves kRangeBytes of address space, at `hint` if that is free. Returns null if there is no
+// room anywhere.
 char* MapInaccessible(uintptr_t hint) {
   void* const range = mmap(reinterpret_cast<void*>(hint), kRangeBytes, PROT_NONE,
                            MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
   return range == MAP_FAILED ? nullptr : static_cast<char*>(range);
 }
 
-// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry suggests an aligned address
-// that is low, or below the one that the kernel just returned, so the hint is always within the address space.
+// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry suggests an
+// aligned address that is low, or below the one that the kernel just returned, so the hint is
+// always within the address space.
 char* MapAligned() {
   constexpr int kTriesMax = 10'000;  // ThreadSanitizer allows only about 1% of the addresses.
   // The lowest ranges are always candidates, because Valgrind maps from address 0 upward.

@@ -1,10 +1,10 @@
-// The memory of one interpreter: one range of addresses that holds everything that Lua allocates, and the
-// allocator's own state. So an image of the range is an image of the interpreter, and putting the image
-// back undoes whatever a script has done.
+// The memory of one interpreter: one range of addresses that holds everything that Lua allocates,
+// and the allocator's own state. So an image of the range is an image of the interpreter, and
+// putting the image back undoes whatever a script has done.
 //
-// The same sequence of calls gives the same layout, so nodes agree on when a script runs out of memory.
-// The range lies at a random address whose low 32 bits are always the same. Lua hashes only those bits of
-// a pointer, so nodes also agree on the order of a table whose keys are tables.
+// The same sequence of calls gives the same layout, so nodes agree on when a script runs out of
+// memory. The range lies at a random address whose low 32 bits are always the same. Lua hashes only
+// those bits of a pointer, so nodes also agree on the order of a table whose keys are tables.
 #pragma once
 
 #include <array>
@@ -56,7 +56,8 @@ class Heap {
   bool valid() const { return state_ != nullptr; }  // false if the mapping failed
   HeapState& state() { return *state_; }
 
-  // Returns the highest use of the range so far. Restore resets it to the value that was saved in the image.
+  // Returns the highest use of the range so far. Restore resets it to the value that was saved in
+  // the image.
   size_t peak_bytes() const;
 
   std::string TakeImage() const;

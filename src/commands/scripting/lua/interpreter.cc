@@ -27,7 +27,8 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
-// Thrown by RaiseStop. Lua's protected calls catch it like a Lua error, so their callers use PassStop to rethrow it.
+// Thrown by RaiseStop. Lua's protected calls catch it like a Lua error, so their callers use
+// PassStop to rethrow it.
 struct StopException {};
 
 // Strips the #! line, but keeps its line break so that line numbers stay correct.
@@ -162,7 +163,8 @@ void ChooseGlobals(lua_State* L, Slot globals) {
 void RaiseStop(lua_State* L) {
   HeapState& heap = HeapOf(L);
   if (heap.stop == Stop::kNone) heap.stop = Stop::kBudget;
-  // Throws a C++ exception, because a Lua error would first run the script's xpcall handler with hooks disabled.
+  // Throws a C++ exception, because a Lua error would first run the script's xpcall handler with
+  // hooks disabled.
   throw StopException();
 }
 
@@ -174,7 +176,8 @@ void Charge(lua_State* L, int64_t work) {
 }
 
 int64_t CompileWork(std::string_view text) {
-  // Compiling is quadratic in the count of these keywords: for each, Lua may walk the jump list of all earlier ones.
+  // Compiling is quadratic in the count of these keywords: for each, Lua may walk the jump list of
+  // all earlier ones.
   constexpr std::string_view kJumps[] = {"and", "or", "elseif", "break"};
   const auto is_letter = [](char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; };
   int64_t jumps = 0;
@@ -202,7 +205,8 @@ Interpreter::Interpreter() {
   heap.run = &run;
   lua_State* const L = lua_newstate(HeapState::Allocate, &heap);
   if (L == nullptr) return;
-  // Lua exits the process on an error in a suspended coroutine, such as a failed stack growth. Stop the script instead.
+  // Lua exits the process on an error in a suspended coroutine, such as a failed stack growth. Stop
+  // the script instead.
   lua_atpanic(L, [](lua_State* failed) -> int { RaiseStop(failed); });
   if (!RunProtected(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
   lua_sethook(L, OnHook, LUA_MASKCOUNT, kHookInstructions);
@@ -229,7 +233,8 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   const std::string_view text = WithoutHead(program.text);
   const bool finished = RunProtected(L_, [&](lua_State* L) {
     MakeNamed(L, text);
-    // Stop the collector while parsing (see LoadText in base_lib.cc), unless the text is too short to trigger it.
+    // Stop the collector while parsing (see LoadText in base_lib.cc), unless the text is too short
+    // to trigger it.
     const bool may_collect = text.size() > kParsedWithoutCollector;
     if (may_collect) lua_gc(L, LUA_GCSTOP, 0);
     const char* const name = program.library ? "@user_function" : "@user_script";

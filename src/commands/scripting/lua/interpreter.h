@@ -53,8 +53,9 @@ class Interpreter {
  public:
   // Approximate memory of a fresh interpreter.
   static constexpr size_t kFreshBytes = 16 << 10;
-  // Work limits, in VM instructions, on which all nodes must agree. kBudget, about five seconds, bounds the estimated
-  // work of compiling (CompileWork). kLoadBudget bounds the metered work of Load, such as running a library's body.
+  // Work limits, in VM instructions, on which all nodes must agree. kBudget, about five seconds,
+  // bounds the estimated work of compiling (CompileWork). kLoadBudget bounds the metered work of
+  // Load, such as running a library's body.
   static constexpr int64_t kBudget = 1'000'000'000;
   static constexpr int64_t kLoadBudget = 100'000'000;
 
@@ -64,8 +65,8 @@ class Interpreter {
   Interpreter(const Interpreter&) = delete;
   Interpreter& operator=(const Interpreter&) = delete;
 
-  // Compiles a program, and runs it if it is a library. Returns the error, or an empty string. Sets *work,
-  // if given, to the work done, which is the same on all nodes.
+  // Compiles a program, and runs it if it is a library. Returns the error, or an empty string. Sets
+  // *work, if given, to the work done, which is the same on all nodes.
   std::string Load(const Program& program, std::vector<Function>* functions = nullptr,
                    int64_t* work = nullptr);
 

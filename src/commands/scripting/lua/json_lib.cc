@@ -384,8 +384,8 @@ void AppendUtf8(uint32_t point, std::string* out) {
   }
 }
 
-// Decodes a \u escape or surrogate pair into string_, and advances *at, which starts after the 'u'. Returns false
-// if the escape is malformed.
+// Decodes a \u escape or surrogate pair into string_, and advances *at, which starts after the 'u'.
+// Returns false if the escape is malformed.
 bool Decoder::Unicode(size_t* at) {
   const auto read = [&](uint32_t* unit) {
     if (text_.size() - *at < 4) return false;

@@ -1,6 +1,6 @@
 // The library `math` and the operator ^. The last bit of the C library's powers, logarithms and
-// trigonometric functions depends on its version and on the processor, so MPFR computes them, correctly
-// rounded. The other functions are exact everywhere, and stay Lua's own.
+// trigonometric functions depends on its version and on the processor, so MPFR computes them,
+// correctly rounded. The other functions are exact everywhere, and stay Lua's own.
 #include <mpfr.h>
 
 #include <cmath>
@@ -83,7 +83,8 @@ int RoundedPower(lua_State* L) {
   return 1;
 }
 
-// Implements math.fmod. Charges for the difference of the exponents, because the C library takes that many steps.
+// Implements math.fmod. Charges for the difference of the exponents, because the C library takes
+// that many steps.
 int Remainder(lua_State* L) {
   const double dividend = luaL_checknumber(L, 1);
   const double divisor = luaL_checknumber(L, 2);

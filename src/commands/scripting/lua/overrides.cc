@@ -146,7 +146,8 @@ namespace {
 
 const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
 
-// Returns null for the interpreter that holds Lua's own libraries (sandbox.cc), which has no budget.
+// Returns null for the interpreter that holds Lua's own libraries (sandbox.cc), which has no
+// budget.
 HeapState* FindHeap(lua_State* L) {
   if (L == nullptr) return nullptr;
   const Global& global = *StateOf(L).global;
@@ -154,8 +155,8 @@ HeapState* FindHeap(lua_State* L) {
                                                 : nullptr;
 }
 
-// Charges `work` but never throws, for callers that cannot handle an exception. If the budget is used up, the next Pay
-// or Charge ends the script.
+// Charges `work` but never throws, for callers that cannot handle an exception. If the budget is
+// used up, the next Pay or Charge ends the script.
 void Owe(lua_State* L, int64_t work) {
   if (HeapState* const heap = FindHeap(L)) heap->budget -= work;
 }
@@ -168,8 +169,8 @@ void Pay(lua_State* L, int64_t work) {
     RaiseStop(L);
 }
 
-// Hashes long strings in full, because Lua's own hash skips bytes and so makes similar strings collide. Short strings
-// keep Lua's hash, so that tables have the same order as in Valkey.
+// Hashes long strings in full, because Lua's own hash skips bytes and so makes similar strings
+// collide. Short strings keep Lua's hash, so that tables have the same order as in Valkey.
 uint32_t HashString(lua_State* L, std::string_view text) {
   constexpr size_t kLongBytesMin = 32;
   if (text.size() >= kLongBytesMin) {
@@ -183,7 +184,8 @@ uint32_t HashString(lua_State* L, std::string_view text) {
   return hash;
 }
 
-// Charges for a long list of arguments or results. A short list is included in the instruction's cost.
+// Charges for a long list of arguments or results. A short list is included in the instruction's
+// cost.
 void ChargeValues(lua_State* L, int64_t values) {
   constexpr int kFreeValuesMax = 16;
   if (values > kFreeValuesMax) Pay(L, values);
@@ -191,8 +193,8 @@ void ChargeValues(lua_State* L, int64_t values) {
 
 int64_t ValuesFrom(lua_State* L, const Value* first) { return StateOf(L).top - first; }
 
-// Works like vsprintf. For LUA_NUMBER_FMT, with which Lua prints numbers, it also charges the script and drops the sign
-// of a NaN, which differs between processors.
+// Works like vsprintf. For LUA_NUMBER_FMT, with which Lua prints numbers, it also charges the
+// script and drops the sign of a NaN, which differs between processors.
 int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
   if (std::strcmp(format, LUA_NUMBER_FMT) != 0) return std::vsprintf(out, format, arguments);
   Owe(t_running, kNumberTextWork);
@@ -202,7 +204,8 @@ int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
 
 size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
 
-// Calls kSet. If that rehashes the table, charges for the array part, which every rehash scans in full.
+// Calls kSet. If that rehashes the table, charges for the array part, which every rehash scans in
+// full.
 template <auto kSet, typename Key>
 Value* SetAndCharge(lua_State* L, Table* table, Key key) {
   const Node* const nodes = table->nodes;
@@ -266,8 +269,9 @@ Value* SetAt(lua_State* L, Table* table, int index) {
   return SetAndCharge<LuaSetAt>(L, table, index);
 }
 
-// Wraps the operator #. Beyond the array part, Lua finds the length by doubling an index until it hits nil. If the
-// index would overflow, Lua scans the table from 1 instead. This function detects that case and charges for the scan.
+// Wraps the operator #. Beyond the array part, Lua finds the length by doubling an index until it
+// hits nil. If the index would overflow, Lua scans the table from 1 instead. This function detects
+// that case and charges for the scan.
 int Length(Table* table) {
   const int length = LuaLength(table);
   if (length < table->array_size || table->log2_node_count == 0) return length;
@@ -281,25 +285,28 @@ int Length(Table* table) {
   return length;
 }
 
-// Charges for capturing a local: Lua searches the open upvalues from the top of the stack down to that local.
+// Charges for capturing a local: Lua searches the open upvalues from the top of the stack down to
+// that local.
 void* Capture(lua_State* L, Value* local) {
   Owe(L, ValuesFrom(L, local) / 4);
   return LuaCapture(L, local);
 }
 
-// Charges each token by nesting depth, because the parser searches all enclosing functions for each name.
+// Charges each token by nesting depth, because the parser searches all enclosing functions for each
+// name.
 void ReadToken(Lexer* lexer) {
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
 }
 
-// Replaces Lua's bytecode loader, because bytecode can forge any value. Passes the input to the source parser instead,
-// which rejects its first byte.
+// Replaces Lua's bytecode loader, because bytecode can forge any value. Passes the input to the
+// source parser instead, which rejects its first byte.
 void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
   return LuaParse(L, input, buffer, name);
 }
 
-// Looks up a metamethod. Charges each lookup, because one instruction may follow a chain of a hundred metatables. Hides
+// Looks up a metamethod. Charges each lookup, because one instruction may follow a chain of a
+// hundred metatables. Hides
 // __mode, which disables weak tables, because they would reveal when the collector has run.
 const Value* Metafield(Table* metatable, int event, void* name) {
   constexpr int kModeEvent = 3;  // TM_MODE
@@ -308,7 +315,8 @@ const Value* Metafield(Table* metatable, int event, void* name) {
   return LuaMetafield(metatable, event, name);
 }
 
-// Finds or creates the interned copy of a string. Charges for its length, and for each collision in its hash bucket.
+// Finds or creates the interned copy of a string. Charges for its length, and for each collision in
+// its hash bucket.
 void* Intern(lua_State* L, const char* bytes, size_t size) {
   constexpr uint8_t kWhites = 3;  // The collector's two colours for unmarked objects.
   Global& global = *StateOf(L).global;
@@ -341,28 +349,30 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   return string;
 }
 
-// Charges for raising a Lua error. Errors are C++ exceptions, whose cost grows with the number of C calls to unwind.
+// Charges for raising a Lua error. Errors are C++ exceptions, whose cost grows with the number of C
+// calls to unwind.
 void Throw(lua_State* L, int status) {
   constexpr int64_t kUnwindWork = 200;
   Owe(L, kUnwindWork * StateOf(L).c_calls);
   LuaThrow(L, status);
 }
 
-// Each coroutine has its own instruction counter, and may end before its first hook call. So it pays for one
-// hook interval in advance when it starts.
+// Each coroutine has its own instruction counter, and may end before its first hook call. So it
+// pays for one hook interval in advance when it starts.
 int Resume(lua_State* L, int arguments) {
   Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions);
   return PassStop(L, LuaResume(L, arguments));
 }
 
-// Charges the loops of Lua's table library, such as sort, insert and concat, which read elements with lua_rawgeti.
+// Charges the loops of Lua's table library, such as sort, insert and concat, which read elements
+// with lua_rawgeti.
 void GetElement(lua_State* L, int table, int index) {
   Pay(L, 2);
   LuaGetElement(L, table, index);
 }
 
-// Replaces strcoll: compares as in the C locale, and charges for the common prefix. Lua calls it once for each
-// NUL-separated part of its strings.
+// Replaces strcoll: compares as in the C locale, and charges for the common prefix. Lua calls it
+// once for each NUL-separated part of its strings.
 int Compare(const char* left, const char* right) {
   size_t equal = 0;
   while (left[equal] != 0 && left[equal] == right[equal]) ++equal;
@@ -375,14 +385,16 @@ int ParseNumber(const char* text, lua_Number* number) {
   return LuaParseNumber(text, number);
 }
 
-// Charges functions that return many values, such as unpack or string.byte, when they reserve stack space.
+// Charges functions that return many values, such as unpack or string.byte, when they reserve stack
+// space.
 int ReserveStack(lua_State* L, int values) {
   const int reserved = LuaReserveStack(L, values);
   if (reserved != 0) ChargeValues(L, values);
   return reserved;
 }
 
-// Call and Return charge for the values that they pass, because a single instruction can copy all of `...`.
+// Call and Return charge for the values that they pass, because a single instruction can copy all
+// of `...`.
 int Call(lua_State* L, Value* function, int results) {
   ChargeValues(L, ValuesFrom(L, function));
   return LuaCall(L, function, results);

@@ -197,7 +197,8 @@ int SetResp(lua_State* L) {
   return 0;
 }
 
-// Implements redis.set_repl. It only validates its argument, because the Raft log replicates whole script calls.
+// Implements redis.set_repl. It only validates its argument, because the Raft log replicates whole
+// script calls.
 int SetReplication(lua_State* L) {
   if (lua_gettop(L) != 1) RaiseError(L, "ERR server.set_repl() requires one argument.");
   const lua_Number flags = lua_tonumber(L, 1);
@@ -286,7 +287,8 @@ uint32_t FlagsAt(lua_State* L, int index) {
   return flags;
 }
 
-// Parses the table form of redis.register_function's arguments. Leaves the callback on top of the stack.
+// Parses the table form of redis.register_function's arguments. Leaves the callback on top of the
+// stack.
 Function NamedFunction(lua_State* L) {
   if (!lua_istable(L, 1)) {
     RaiseError(

@@ -158,9 +158,9 @@ class ValueWriter {
     if (type == LUA_TSTRING) CountBytes(lua_objlen(L_, -1));
     return true;
   }
-  // Charges for one value of `bytes`, and stops the script if the reply exceeds the heap's size. That can
-  // happen because a table may refer to one value many times. The count ignores the client's RESP
-  // version, so that all nodes agree.
+  // Charges for one value of `bytes`, and stops the script if the reply exceeds the heap's size.
+  // That can happen because a table may refer to one value many times. The count ignores the
+  // client's RESP version, so that all nodes agree.
   void CountBytes(size_t bytes) {
     constexpr size_t kValueBytes = 8;
     Charge(L_, kValueWork + static_cast<int64_t>(bytes / 16));
@@ -275,7 +275,8 @@ void ValueWriter::Entries(bool with_values) {
   }
 }
 
-// Writes the table on top of the stack: as a special type if it encodes one, or else as an array up to its first nil.
+// Writes the table on top of the stack: as a special type if it encodes one, or else as an array up
+// to its first nil.
 void ValueWriter::Table() {
   if (SpecialTable()) return;
   int count = 0;

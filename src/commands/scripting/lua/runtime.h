@@ -43,8 +43,9 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
-// Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it calls back into the
-// script. Such calls can nest, so the constructor raises an error if all held buffers together exceed Heap::kBytes.
+// Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it
+// calls back into the script. Such calls can nest, so the constructor raises an error if all held
+// buffers together exceed Heap::kBytes.
 class HeldBuffer {
  public:
   HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {
@@ -66,9 +67,10 @@ class HeldBuffer {
 void Charge(lua_State* L, int64_t work);
 // Returns the most work that compiling the text takes.
 int64_t CompileWork(std::string_view text);
-// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script must end, raises the stop
-// again instead, so that scripts cannot catch it. Call it before reading the stack: after catching a foreign exception
-// such as a stop, Lua leaves an uninitialized slot in place of the error.
+// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script must end,
+// raises the stop again instead, so that scripts cannot catch it. Call it before reading the stack:
+// after catching a foreign exception such as a stop, Lua leaves an uninitialized slot in place of
+// the error.
 inline int PassStop(lua_State* L, int status) {
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
@@ -93,12 +95,13 @@ inline void PushString(lua_State* L, std::string_view text) {
   lua_pushlstring(L, text.data(), text.size());
 }
 
-// Replaces every NaN by one fixed NaN, because its sign and payload differ between processors. Each number must pass
-// through this function before it becomes text or bytes.
+// Replaces every NaN by one fixed NaN, because its sign and payload differ between processors. Each
+// number must pass through this function before it becomes text or bytes.
 inline double CanonicalNumber(double number) {
   return std::isnan(number) ? std::numeric_limits<double>::quiet_NaN() : number;
 }
-// Drops the fraction. NaN and numbers out of range give INT64_MIN on all processors, as in Redis on x86-64.
+// Drops the fraction. NaN and numbers out of range give INT64_MIN on all processors, as in Redis on
+// x86-64.
 inline int64_t TruncateToInt64(double number) {
   return number >= -0x1.0p63 && number < 0x1.0p63 ? static_cast<int64_t>(number) : INT64_MIN;
 }
@@ -118,17 +121,18 @@ enum Slot : int {
 inline void PushSlot(lua_State* L, Slot slot) { lua_rawgeti(L, LUA_REGISTRYINDEX, slot); }
 inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX, slot); }
 
-// Replaces the table on the top of the stack by a view, which reads through to it and refuses changes.
+// Replaces the table on the top of the stack by a view, which reads through to it and refuses
+// changes.
 void Protect(lua_State* L);
-// If the value at `index` is a view made by Protect, pushes the underlying table and returns true. That table is
-// writable, so it must never reach a script.
+// If the value at `index` is a view made by Protect, pushes the underlying table and returns true.
+// That table is writable, so it must never reach a script.
 bool PushProtected(lua_State* L, int index);
 int RefuseChange(lua_State* L);  // Raises the error for a write to a view.
 
 // Builds the sandbox. Globals and the fields of `redis` are created lazily.
 void MakeSandbox(lua_State* L);
-// Creates the globals and the fields of `redis` that the program's text mentions, so that they become part of its
-// cached heap image and need not be created in each call.
+// Creates the globals and the fields of `redis` that the program's text mentions, so that they
+// become part of its cached heap image and need not be created in each call.
 void MakeNamed(lua_State* L, std::string_view program);
 // Creates the globals for loading a library: only `redis`, in which an unknown field is an error.
 void MakeLoadGlobals(lua_State* L);

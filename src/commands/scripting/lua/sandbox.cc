@@ -13,8 +13,9 @@ namespace kiwi::lua {
 
 // --- Lua's own libraries ---
 //
-// The sandbox borrows functions from Lua's standard libraries. It opens them once, in a separate interpreter,
-// because opening them leaves garbage that would be copied into each script's saved heap (heap.h).
+// The sandbox borrows functions from Lua's standard libraries. It opens them once, in a separate
+// interpreter, because opening them leaves garbage that would be copied into each script's saved
+// heap (heap.h).
 
 namespace {
 
@@ -50,7 +51,8 @@ StandardLibrary TakeLibrary(lua_State* L) {
 const StandardLibrary& LibraryOf(std::string_view name) {
   using Libraries = std::map<std::string_view, StandardLibrary>;
   static const Libraries& libraries = *new Libraries([] {
-    // Do not charge this one-time work to the running script. That script differs between nodes, so they would diverge.
+    // Do not charge this one-time work to the running script. That script differs between nodes, so
+    // they would diverge.
     const RunningState no_script(nullptr);
     lua_State* const L = luaL_newstate();
     KIWI_CHECK(L != nullptr, "no memory for Lua's libraries");
@@ -140,7 +142,8 @@ void PushRedis(lua_State* L) {
   Protect(L);
 }
 
-// Pushes the value of the global `server`, which is the same table as `redis`. Creates that table if necessary.
+// Pushes the value of the global `server`, which is the same table as `redis`. Creates that table
+// if necessary.
 void PushServer(lua_State* L) {
   static constexpr Member kRedis[] = {{"redis", PushRedis}};
   PushSlot(L, kGlobals);
@@ -241,8 +244,8 @@ bool MentionsMethod(std::string_view program) {
 
 int RefuseChange(lua_State* L) { return luaL_error(L, "Attempt to modify a readonly table"); }
 
-// Marks a read-only view (Protect): its metatable holds the Lua registry at this index. No script can reach the
-// registry or that metatable, so no script can forge the mark.
+// Marks a read-only view (Protect): its metatable holds the Lua registry at this index. No script
+// can reach the registry or that metatable, so no script can forge the mark.
 constexpr int kViewMark = 1;
 
 void Protect(lua_State* L) {
@@ -288,7 +291,8 @@ void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string
 }
 
 void MakeNamed(lua_State* L, std::string_view program) {
-  // With these names a program can reach globals or fields that its text does not mention, so create all of them.
+  // With these names a program can reach globals or fields that its text does not mention, so
+  // create all of them.
   const bool all = MentionsAny(program, {"_G", "getmetatable", "load", "loadstring"});
   const bool all_fields = all || MentionsAny(program, {"next", "pairs", "rawget"});
   PushSlot(L, kGlobals);

@@ -338,8 +338,9 @@ size_t PatternMatch::MatchBackReference(size_t s, char digit) {
 
 // --- string.format ---
 //
-// Lua's own version casts numbers to integers, and the result for one out of range depends on the processor: `%x` of -1
-// is ffffffffffffffff on x86-64, and 0 on ARM. This version gives the result of x86-64 everywhere.
+// Lua's own version casts numbers to integers, and the result for one out of range depends on the
+// processor: `%x` of -1 is ffffffffffffffff on x86-64, and 0 on ARM. This version gives the result
+// of x86-64 everywhere.
 
 // Consumes the flags, width and precision of a conversion, and returns them with a leading %.
 std::string TakeModifiers(lua_State* L, std::string_view* format) {
@@ -469,7 +470,8 @@ void PushCapture(lua_State* L, const PatternMatch& match, std::string_view subje
   PushString(L, subject.substr(capture.begin, static_cast<size_t>(capture.size)));
 }
 
-// Pushes the captures and returns their number. If there are none and `whole` is set, pushes the whole match instead.
+// Pushes the captures and returns their number. If there are none and `whole` is set, pushes the
+// whole match instead.
 int PushCaptures(lua_State* L, const PatternMatch& match, std::string_view subject, bool whole,
                  size_t begin, size_t end) {
   const int count = match.captures() == 0 && whole ? 1 : match.captures();
@@ -484,7 +486,8 @@ size_t StartArg(lua_State* L, int argument, size_t size) {
   return std::min(static_cast<size_t>(std::max<ptrdiff_t>(start - 1, 0)), size);
 }
 
-// Returns the position of `text` at or after `from`, or npos. Takes linear time, unlike std::string_view::find.
+// Returns the position of `text` at or after `from`, or npos. Takes linear time, unlike
+// std::string_view::find.
 size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
   const void* const found =
       memmem(subject.data() + from, subject.size() - from, text.data(), text.size());
@@ -538,7 +541,8 @@ int FindOrMatch(lua_State* L, bool find) {
 int Find(lua_State* L) { return FindOrMatch(L, true); }
 int Match(lua_State* L) { return FindOrMatch(L, false); }
 
-// The iterator that string.gmatch returns. Its upvalues are the subject, the pattern and the next position.
+// The iterator that string.gmatch returns. Its upvalues are the subject, the pattern and the next
+// position.
 int NextMatch(lua_State* L) {
   const std::string_view subject = StringAt(L, lua_upvalueindex(1));
   const std::string_view pattern = StringAt(L, lua_upvalueindex(2));
@@ -681,7 +685,8 @@ int ChargeResult(lua_State* L) {
   return results;
 }
 
-// Implements string.dump. Returns only Lua's signature bytes, so that no bytecode leaves the interpreter.
+// Implements string.dump. Returns only Lua's signature bytes, so that no bytecode leaves the
+// interpreter.
 int Dump(lua_State* L) {
   luaL_checktype(L, 1, LUA_TFUNCTION);
   if (lua_iscfunction(L, 1)) return luaL_error(L, "unable to dump given function");

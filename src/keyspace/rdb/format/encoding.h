@@ -15,9 +15,10 @@ namespace kiwi::rdb {
 
 // --- reading ---
 
-// Reads RDB primitives from memory or from a stream of chunks. Not thread-safe. The methods return false if the
-// bytes are malformed or truncated; status() then gives the reason, and reading must stop. Memory is allocated only
-// for bytes that have arrived, never for a length that the input claims.
+// Reads RDB primitives from memory or from a stream of chunks. Not thread-safe. The methods return
+// false if the bytes are malformed or truncated; status() then gives the reason, and reading must
+// stop. Memory is allocated only for bytes that have arrived, never for a length that the input
+// claims.
 class Input {
  public:
   static constexpr uint64_t kStringBytesMax = uint64_t{1} << 30;
@@ -87,18 +88,21 @@ class Input {
 
 // Appends a length, or any other unsigned number, in 1 to 9 bytes.
 void PutLength(std::string* out, uint64_t n);
-// Appends a string without compression. A string that spells a 32-bit integer is stored in integer form.
+// Appends a string without compression. A string that spells a 32-bit integer is stored in integer
+// form.
 void PutString(std::string* out, std::string_view bytes);
 
 // --- payloads ---
 //
 // The payload of DUMP or FUNCTION DUMP is a body, followed by a footer with a version and a CRC-64.
 
-// Returns `body` followed by its footer. The version is kVersion, unless the type code needs a newer one.
+// Returns `body` followed by its footer. The version is kVersion, unless the type code needs a
+// newer one.
 std::string SealPayload(std::string body);
 // Returns a view of the body, or nullopt if the version is too new or the checksum is wrong.
 std::optional<std::string_view> OpenPayload(std::string_view payload);
-// Returns the RDB version that a server must support to restore `payload`. OpenPayload must have accepted it.
+// Returns the RDB version that a server must support to restore `payload`. OpenPayload must have
+// accepted it.
 uint16_t PayloadVersion(std::string_view payload);
 
 }  // namespace kiwi::rdb

@@ -122,7 +122,8 @@ bool FileReader::ReadAux() {
   return true;
 }
 
-// Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte class.
+// Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte
+// class.
 bool FileReader::SkipKeyMeta(FileEntry* entry) {
   entry->dropped = "keys arrive without the metadata that modules have attached to them";
   uint64_t count = 0;

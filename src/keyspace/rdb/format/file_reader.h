@@ -50,7 +50,8 @@ class FileReader {
   uint64_t offset() const { return in_.offset(); }
   // Returns the bytes read ahead. After the last entry, these are bytes that follow the file.
   std::string_view rest() const { return in_.rest(); }
-  // Returns the database in which a replication stream after the file begins. Valid after the last entry.
+  // Returns the database in which a replication stream after the file begins. Valid after the last
+  // entry.
   uint64_t stream_db() const { return stream_db_; }
 
  private:

@@ -69,7 +69,8 @@ class ValueParser {
   }
 
  private:
-  // Reads a count and that many parts. Each part consumes input, so a corrupt count fails at the input's end.
+  // Reads a count and that many parts. Each part consumes input, so a corrupt count fails at the
+  // input's end.
   bool Repeat(bool (ValueParser::*part)()) {
     uint64_t count = 0;
     if (!in_.ReadLength(&count)) return false;
@@ -113,7 +114,8 @@ class ValueParser {
     return Item() && in_.ReadFixed(&at_ms) && (at_ms == -1 || FieldExpiry(at_ms));
   }
 
-  // Redis writes 0 for a field that does not expire, and otherwise 1 plus its offset from first_expiry_ms_.
+  // Redis writes 0 for a field that does not expire, and otherwise 1 plus its offset from
+  // first_expiry_ms_.
   bool TimeThenField() {
     uint64_t offset_ms = 0;
     return in_.ReadLength(&offset_ms) && Item() &&
@@ -215,8 +217,8 @@ class ValueParser {
     return String(&message) && Id(&id) && visitor_.OnProducerRecord(producer_, message, id);
   }
 
-  // Skips a value of Redis's array type, which Kiwi does not support. The layout is a count, an optional cursor,
-  // and the elements.
+  // Skips a value of Redis's array type, which Kiwi does not support. The layout is a count, an
+  // optional cursor, and the elements.
   bool Array() {
     enum : uint8_t { kInteger = 1, kDouble = 2 };
     uint64_t count = 0;

@@ -14,7 +14,8 @@ namespace kiwi::rdb {
 
 enum class ValueKind : uint8_t { kString, kList, kSet, kZset, kHash, kStream, kModule, kArray };
 
-// How the elements of a collection are packed into one RDB string. With kNone, the string is a single element.
+// How the elements of a collection are packed into one RDB string. With kNone, the string is a
+// single element.
 enum class Packing : uint8_t { kNone, kListpack, kZiplist, kZipmap, kIntset, kUnknown };
 
 struct Layout {
@@ -48,7 +49,8 @@ class ValueVisitor {
  public:
   virtual ~ValueVisitor() = default;
 
-  // Consumes one string. Whatever it stores in *out is passed to the On* callbacks; the default stores nothing.
+  // Consumes one string. Whatever it stores in *out is passed to the On* callbacks; the default
+  // stores nothing.
   virtual bool ConsumeString(Input& in, std::string* /*out*/) { return in.SkipString(); }
 
   // Receives a string value, an element of a list, or a member of a set.

@@ -225,7 +225,8 @@ class StreamDecoder final : public ValueVisitor {
     uint64_t deliveries = 0;
   };
 
-  // Returns the Delivery for `id`, or null if the id is not pending, or OnOwned or OnReleased has already taken it.
+  // Returns the Delivery for `id`, or null if the id is not pending, or OnOwned or OnReleased has
+  // already taken it.
   const Delivery* FindUnassigned(keyspace::StreamId id) const {
     const auto found = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
     const bool listed = found != pending_.end() && found->id == id;
@@ -259,14 +260,15 @@ class SizeEstimator final : public ValueVisitor {
     return true;
   }
 
-  // Charges for the most elements that the block can hold, at two bytes each. Lists need no such charge, because
-  // they stay packed in memory.
+  // Charges for the most elements that the block can hold, at two bytes each. Lists need no such
+  // charge, because they stay packed in memory.
   bool OnBlock(Packing /*packing*/, std::string_view /*block*/) override {
     if (kind_ != ValueKind::kList) bytes_ += string_bytes_ / 2 * kElementOverheadBytes;
     return true;
   }
 
-  // Estimates the rest of a stream (groups and producers) from its encoded size, and stops the parser.
+  // Estimates the rest of a stream (groups and producers) from its encoded size, and stops the
+  // parser.
   bool OnMetadata(const StreamMetadata& /*metadata*/) override {
     constexpr uint64_t kGroupGrowthMax = 32;
     bytes_ += unread_bytes_ * kGroupGrowthMax;

@@ -25,11 +25,12 @@ struct DecodedValue {
 };
 
 // Decodes the body of a DUMP payload into a fresh *value. Returns false if the body is invalid.
-// Subtracts the memory of decompressed strings and unpacked elements from *bytes_left, if given, and
-// returns false as soon as *bytes_left is negative.
+// Subtracts the memory of decompressed strings and unpacked elements from *bytes_left, if given,
+// and returns false as soon as *bytes_left is negative.
 bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left = nullptr);
 
-// Unpacking the elements of a packed block, such as a listpack, multiplies its memory by at most this factor.
+// Unpacking the elements of a packed block, such as a listpack, multiplies its memory by at most
+// this factor.
 inline constexpr int64_t kUnpackGrowthMax = 16;
 
 // Returns a bound on the bytes that the value of a payload takes once it is stored. The payload is

@@ -62,8 +62,8 @@ TypeCode CodeOf(const Stream& stream, Audience audience) {
   return code;
 }
 
-// Assigns the entries that XNACK has released to the consumer named "", because formats before kStream5 need
-// a consumer for each pending entry.
+// Assigns the entries that XNACK has released to the consumer named "", because formats before
+// kStream5 need a consumer for each pending entry.
 StreamGroup WithoutReleased(StreamGroup group) {
   const StreamConsumer* const existing = group.FindConsumer("");
   StreamConsumer& nameless = group.SeeConsumer("", existing != nullptr ? existing->seen_ms : 0);

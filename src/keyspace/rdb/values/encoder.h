@@ -13,15 +13,17 @@
 
 namespace kiwi::rdb {
 
-// The recipient of an encoded value, which limits the RDB types that may be used. A replica may be as old as Redis
-// 7.0, so streams for replicas omit the consumers' active times and the state of XADD IDMP.
+// The recipient of an encoded value, which limits the RDB types that may be used. A replica may be
+// as old as Redis 7.0, so streams for replicas omit the consumers' active times and the state of
+// XADD IDMP.
 enum class Audience : uint8_t { kClient, kReplica };
 
 // Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
 std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
                         Audience audience = Audience::kClient);
 
-// EncodeString, EncodeStream and EncodeCollection need no stripe if the caller passes a copy or a snapshot.
+// EncodeString, EncodeStream and EncodeCollection need no stripe if the caller passes a copy or a
+// snapshot.
 std::string EncodeString(std::string_view bytes);
 std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
                          Audience audience = Audience::kClient);

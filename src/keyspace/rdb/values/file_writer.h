@@ -1,5 +1,5 @@
-// Writes an RDB file of version 10, which redis-server 7.0 and its tools can load. If any hash has expiring fields,
-// the file has Valkey 9's version 80 instead.
+// Writes an RDB file of version 10, which redis-server 7.0 and its tools can load. If any hash has
+// expiring fields, the file has Valkey 9's version 80 instead.
 #pragma once
 
 #include <cstdint>

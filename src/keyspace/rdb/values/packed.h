@@ -13,15 +13,16 @@ namespace kiwi::rdb {
 
 // A few compressed bytes can expand to millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
-// Stored as the element count in a listpack or ziplist header if the count is unknown or does not fit.
+// Stored as the element count in a listpack or ziplist header if the count is unknown or does not
+// fit.
 inline constexpr uint16_t kCountUnknown = 0xffff;
 
 // Appends the elements of `block`, with integers as digits. Returns false if the block is damaged
 // or *elements would exceed kUnpackedElementsMax.
 bool Unpack(Packing packing, std::string_view block, std::vector<std::string>* elements);
 
-// Strips a listpack's header and end byte. Sets *elements to the encoded elements, and *count to the count in the
-// header. Returns false if the header or the end byte is wrong.
+// Strips a listpack's header and end byte. Sets *elements to the encoded elements, and *count to
+// the count in the header. Returns false if the header or the end byte is wrong.
 bool OpenListpack(std::string_view block, std::string_view* elements, uint16_t* count);
 // Appends an RDB string that holds a listpack of `count` encoded elements.
 void PutListpack(std::string* out, std::string_view elements, size_t count);

@@ -85,8 +85,8 @@ enum EditTag : uint8_t {
 // Maps each table file named in the MANIFEST to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
-// Consumes one field of a version edit. Returns false if it is malformed. Sets *complete at the field kNextFileNumber,
-// without which LevelDB refuses the MANIFEST.
+// Consumes one field of a version edit. Returns false if it is malformed. Sets *complete at the
+// field kNextFileNumber, without which LevelDB refuses the MANIFEST.
 bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
   uint64_t tag = 0;
   uint64_t number = 0;
@@ -119,9 +119,10 @@ bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) 
          GetLengthPrefixed(edit, &last_key);
 }
 
-// Returns the table files that no MANIFEST edit names. Returns none if in doubt: there are several MANIFESTs,
-// the MANIFEST is damaged, or a table that it needs is missing. The files may be removed only while
-// the database is closed, and after CheckBeforeRecovery has found that no writes are missing.
+// Returns the table files that no MANIFEST edit names. Returns none if in doubt: there are several
+// MANIFESTs, the MANIFEST is damaged, or a table that it needs is missing. The files may be removed
+// only while the database is closed, and after CheckBeforeRecovery has found that no writes are
+// missing.
 std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   const Result<std::vector<std::string>> names = files.List();
   const auto is_manifest = [](const std::string& name) { return name.starts_with("MANIFEST-"); };
@@ -138,7 +139,8 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   for (const auto& [name, needed] : tables) {
     if (needed && std::ranges::find(*names, name) == names->end()) return {};
   }
-  // Keep a table that the MANIFEST lists as deleted, because the edit that deletes it may not be durable.
+  // Keep a table that the MANIFEST lists as deleted, because the edit that deletes it may not be
+  // durable.
   std::vector<std::string> leftovers;
   for (const std::string& name : *names) {
     if (name.ends_with(".ldb") && !tables.contains(name)) leftovers.push_back(name);
@@ -192,8 +194,8 @@ class LevelBatch final : public WriteBatch {
   bool has_ranges() const { return !ranges_.empty(); }
   leveldb::WriteBatch* simple() { return &segments_.front(); }
 
-  // Builds a LevelDB batch in *out, with each range replaced by deletions of its keys. No other write may happen until
-  // that batch is written.
+  // Builds a LevelDB batch in *out, with each range replaced by deletions of its keys. No other
+  // write may happen until that batch is written.
   Status Expand(leveldb::DB* db, leveldb::WriteBatch* out) const {
     leveldb::ReadOptions read;
     read.verify_checksums = true;
@@ -213,8 +215,8 @@ class LevelBatch final : public WriteBatch {
   }
 
  private:
-  // Adds deletions for the keys in `range` that segments_[0] to segments_[last] put. Expand's iterator misses them,
-  // because they are not in the database yet.
+  // Adds deletions for the keys in `range` that segments_[0] to segments_[last] put. Expand's
+  // iterator misses them, because they are not in the database yet.
   void DeletePutKeys(const Range& range, size_t last, leveldb::WriteBatch* out) const {
     struct Collector final : public leveldb::WriteBatch::Handler {
       void Put(const Slice& key, const Slice&) override {
@@ -258,7 +260,8 @@ size_t MemtableBytes(const BackendOptions& options) {
   return std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
 }
 
-// With `hold`, defers the compaction that LevelDB starts on opening until a memtable is full or flushed.
+// With `hold`, defers the compaction that LevelDB starts on opening until a memtable is full or
+// flushed.
 class LateCompactionEnv final : public leveldb::EnvWrapper {
  public:
   LateCompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
@@ -266,7 +269,8 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
 
   void Schedule(void (*work)(void*), void* argument) override {
     MutexLock lock(mu_);
-    // During CompactAll, delay the work by queuing a pause before it. LevelDB runs all work on one thread, in order.
+    // During CompactAll, delay the work by queuing a pause before it. LevelDB runs all work on one
+    // thread, in order.
     if (manual_ > 0) EnvWrapper::Schedule(Pause, nullptr);
     if (!holding_) return EnvWrapper::Schedule(work, argument);
     held_ = work;  // LevelDB schedules one piece of work at a time.
@@ -286,21 +290,24 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     MutexLock lock(mu_);
     return held_ != nullptr;
   }
-  // Call before a flush. Starts the deferred compaction if level 0 is so full that the flush would wait for it.
+  // Call before a flush. Starts the deferred compaction if level 0 is so full that the flush would
+  // wait for it.
   void ReleaseIfFlushWaits(leveldb::DB* db) {
     constexpr uint64_t kStopWritesTables = 12;
     if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
-  // Compacts all levels from the top down, so that deleted keys are dropped before they are copied. LevelDB's
-  // automatic compaction may need much more room, and starts unless the next manual step is already queued.
-  // So Schedule adds a pause before each piece of work, which gives that step time to be queued.
+  // Compacts all levels from the top down, so that deleted keys are dropped before they are copied.
+  // LevelDB's automatic compaction may need much more room, and starts unless the next manual step
+  // is already queued. So Schedule adds a pause before each piece of work, which gives that step
+  // time to be queued.
   void CompactAll(leveldb::DB* db) {
     ReleaseIfFlushWaits(db);
     ++manual_;
     db->CompactRange(nullptr, nullptr);
     --manual_;
   }
-  // Starts the deferred compaction, if any. Call before closing the database, which waits for that compaction.
+  // Starts the deferred compaction, if any. Call before closing the database, which waits for that
+  // compaction.
   void Release() {
     MutexLock lock(mu_);
     if (held_ != nullptr) EnvWrapper::Schedule(std::exchange(held_, nullptr), argument_);
@@ -343,7 +350,8 @@ class LevelCursor {
         view_(std::make_unique<View>(views)),
         it_(db->NewIterator(options)) {}
 
-  // Also checks the status, because LevelDB's iterator skips a damaged block and only records the error.
+  // Also checks the status, because LevelDB's iterator skips a damaged block and only records the
+  // error.
   bool Valid() const { return it_->Valid() && it_->status().ok(); }
   void SeekToFirst() { it_->SeekToFirst(); }
   void Seek(std::string_view target) { it_->Seek(S(target)); }
@@ -399,11 +407,11 @@ class LevelEngine final : public DiskEngine {
     return WriteNative(true, &empty);
   }
 
-  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty range is a flush.
-  // CompactRange returns no status, so an empty write fetches any error.
+  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
+  // range is a flush. CompactRange returns no status, so an empty write fetches any error.
   Status Flush() override {
-    // On a nearly full disk, call Compact instead. It needs less room than the automatic compaction that follows a
-    // flush.
+    // On a nearly full disk, call Compact instead. It needs less room than the automatic compaction
+    // that follows a flush.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasSpaceForCopy())
       return Compact();
     resources_->env->ReleaseIfFlushWaits(db_.get());
@@ -455,9 +463,9 @@ class LevelEngine final : public DiskEngine {
   }
 
  private:
-  // Writes a pending sync note (wal_order.h), as the deletion of a key, because LevelDB logs only mutations. Databases
-  // of checkpoints get no notes: such keys would make their tables overlap, and a checkpoint is valid only once it is
-  // fully flushed.
+  // Writes a pending sync note (wal_order.h), as the deletion of a key, because LevelDB logs only
+  // mutations. Databases of checkpoints get no notes: such keys would make their tables overlap,
+  // and a checkpoint is valid only once it is fully flushed.
   Status WriteSyncNote() {
     const std::string note = profile_ == Profile::kLog ? resources_->wals.TakeSyncNote() : "";
     return note.empty() ? Status() : FromLevel(db_->Delete({}, note));
@@ -467,8 +475,8 @@ class LevelEngine final : public DiskEngine {
     leveldb::WriteOptions native;
     native.sync = sync;
     const leveldb::Status s = db_->Write(native, batch);
-    // If the memtable is full, the next write flushes it, and must not wait for the deferred compaction. MemoryBytes
-    // includes the block cache, so this may trigger early.
+    // If the memtable is full, the next write flushes it, and must not wait for the deferred
+    // compaction. MemoryBytes includes the block cache, so this may trigger early.
     LateCompactionEnv& env = *resources_->env;
     if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
     return FromLevel(s);
@@ -488,8 +496,9 @@ class LevelEngine final : public DiskEngine {
   SharedMutex ranges_mu_;
 };
 
-// LevelDB's bytewise comparator, under the same name, but without shortened index keys. With shortened keys, a search
-// for an absent key could read the preceding block, which may hold an entry of hundreds of megabytes.
+// LevelDB's bytewise comparator, under the same name, but without shortened index keys. With
+// shortened keys, a search for an absent key could read the preceding block, which may hold an
+// entry of hundreds of megabytes.
 class PlainIndexKeys final : public leveldb::Comparator {
  public:
   int Compare(const leveldb::Slice& a, const leveldb::Slice& b) const override {
@@ -515,7 +524,8 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   return native;
 }
 
-// Returns kCorruption if the write-ahead log that the MANIFEST names is missing, which LevelDB would not notice.
+// Returns kCorruption if the write-ahead log that the MANIFEST names is missing, which LevelDB
+// would not notice.
 Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
   const std::string name = fmt::format("{:06}.log", check.manifest.log_number);
   if (check.manifest.log_number == 0 ||
@@ -527,8 +537,8 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
       fmt::format("{}/{} is missing: the file or the end of the MANIFEST was lost", path, name)};
 }
 
-// Removes the tables that a failed compaction has left. LevelDB does so only after opening, but may need their space to
-// open.
+// Removes the tables that a failed compaction has left. LevelDB does so only after opening, but may
+// need their space to open.
 void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
   const DiskFiles files(options.path, options.fault_fs);
   for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));

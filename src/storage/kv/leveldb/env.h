@@ -11,8 +11,8 @@
 
 namespace kiwi::storage {
 
-// Returns an environment that stores LevelDB's files in `fault_fs`, which must outlive it. The environment is valid
-// until the next FaultInjectionFs::Crash.
+// Returns an environment that stores LevelDB's files in `fault_fs`, which must outlive it. The
+// environment is valid until the next FaultInjectionFs::Crash.
 std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 
 // Adds guarantees that LevelDB lacks to the files of `target` (null: the operating system's):
@@ -23,8 +23,8 @@ std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
                                           FaultInjectionFs* fault_fs, WalOrder* order);
 
-// Converts a LevelDB status. Recognises a full disk by the text "No space left on device", since LevelDB has no code
-// for it.
+// Converts a LevelDB status. Recognises a full disk by the text "No space left on device", since
+// LevelDB has no code for it.
 Status FromLevel(const leveldb::Status& s);
 leveldb::Status ToLevel(const Status& status);
 

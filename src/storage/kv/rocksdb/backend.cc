@@ -56,8 +56,9 @@ Status FromRocks(const rocksdb::Status& s) {
   return {StatusCode::kIo, text};
 }
 
-// Forwards RocksDB's lines to our log, so that no LOG files grow in the data directory. Each line is logged at a lower
-// level, because RocksDB's warnings are mostly routine (a full memtable), and its errors are also returned as statuses.
+// Forwards RocksDB's lines to our log, so that no LOG files grow in the data directory. Each line
+// is logged at a lower level, because RocksDB's warnings are mostly routine (a full memtable), and
+// its errors are also returned as statuses.
 class LogForwarder final : public rocksdb::Logger {
  public:
   LogForwarder() : rocksdb::Logger(rocksdb::InfoLogLevel::WARN_LEVEL) {}
@@ -76,9 +77,9 @@ class LogForwarder final : public rocksdb::Logger {
   void Logv(const char*, va_list) override {}
 };
 
-// Makes every background error final, so that writes fail with it until ManagedBackend::Resume opens the database
-// again. RocksDB's own recovery from a full disk must not run as well: it waits for a stalled writer, which in turn
-// waits for the recovery (seen in 9.10).
+// Makes every background error final, so that writes fail with it until ManagedBackend::Resume
+// opens the database again. RocksDB's own recovery from a full disk must not run as well: it waits
+// for a stalled writer, which in turn waits for the recovery (seen in 9.10).
 class StopOnError final : public rocksdb::EventListener {
  public:
   void OnBackgroundError(rocksdb::BackgroundErrorReason, rocksdb::Status* error) override {
@@ -267,11 +268,12 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   native.stats_dump_period_sec = 0;
   native.stats_persist_period_sec = 0;
   native.skip_stats_update_on_db_open = true;
-  // CheckBeforeRecovery has already cut off a torn tail. A more tolerant recovery mode would mistake damage for a torn
-  // tail, and drop acknowledged records.
+  // CheckBeforeRecovery has already cut off a torn tail. A more tolerant recovery mode would
+  // mistake damage for a torn tail, and drop acknowledged records.
   native.wal_recovery_mode = rocksdb::WALRecoveryMode::kAbsoluteConsistency;
   native.track_and_verify_wals_in_manifest = true;
-  // Three memtables: one takes writes, one is flushed, and one more keeps writes from waiting for the flush.
+  // Three memtables: one takes writes, one is flushed, and one more keeps writes from waiting for
+  // the flush.
   constexpr int kMemtables = 3;
   native.write_buffer_size = std::max(options.write_buffer_bytes / kMemtables, size_t{64} << 10);
   native.max_write_buffer_number = kMemtables;

@@ -10,12 +10,12 @@
 
 namespace kiwi::storage {
 
-// Returns a file system that stores RocksDB's files in `fault_fs`, which must outlive it. The file system is valid
-// until the next FaultInjectionFs::Crash.
+// Returns a file system that stores RocksDB's files in `fault_fs`, which must outlive it. The file
+// system is valid until the next FaultInjectionFs::Crash.
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs);
 
-// Extends `target` so that write-ahead logs become durable in order (wal_order.h), and a MANIFEST's name is durable
-// before CURRENT refers to it.
+// Extends `target` so that write-ahead logs become durable in order (wal_order.h), and a MANIFEST's
+// name is durable before CURRENT refers to it.
 std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(
     const std::shared_ptr<rocksdb::FileSystem>& target, std::shared_ptr<WalOrder> order);
 

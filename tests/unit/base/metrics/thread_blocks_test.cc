@@ -81,8 +81,8 @@ TEST_F(ThreadBlocksTest, ThreadMayOutliveInstance) {
   EXPECT_EQ(alive, 0) << "freed with the lease, which nobody else had an owner for";
 }
 
-// Threads start and end as in the elastic pools, while another one reads. The totals must never fall,
-// and must count each record once.
+// Threads start and end as in the elastic pools, while another one reads. The totals must never
+// fall, and must count each record once.
 TEST_F(ThreadBlocksTest, LosesNothingWhileThreadsComeAndGo) {
   constexpr int kRounds = 40;
   constexpr int kThreads = 8;

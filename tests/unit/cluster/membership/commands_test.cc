@@ -1,4 +1,5 @@
-// Tests the RAFT commands as far as they need no node. tests/integration/cluster/raft_commands_test.py has the rest.
+// Tests the RAFT commands as far as they need no node.
+// tests/integration/cluster/raft_commands_test.py has the rest.
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

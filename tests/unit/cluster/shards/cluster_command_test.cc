@@ -1,4 +1,5 @@
-// Tests CLUSTER on a cluster without shards. The replies are those of redis-server 7.0.15 for a master with replicas.
+// Tests CLUSTER on a cluster without shards. The replies are those of redis-server 7.0.15 for a
+// master with replicas.
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

@@ -7,7 +7,8 @@ namespace {
 
 class ListTest : public CommandTest {
  protected:
-  // Fills a list with "0 element", "1 element" and so on until it is large. One element exceeds a block.
+  // Fills a list with "0 element", "1 element" and so on until it is large. One element exceeds a
+  // block.
   void Fill(const std::string& key, int count) {
     std::vector<std::string> push = {"RPUSH", key};
     for (int i = 0; i < count; ++i) push.push_back(std::to_string(i) + " element");

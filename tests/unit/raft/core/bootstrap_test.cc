@@ -1,5 +1,5 @@
-// Tests a group of which one initial member, the donor, has data, while the other voters have neither roles nor
-// entries.
+// Tests a group of which one initial member, the donor, has data, while the other voters have
+// neither roles nor entries.
 #include <gtest/gtest.h>
 
 #include <array>

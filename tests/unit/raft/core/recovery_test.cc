@@ -1,5 +1,5 @@
-// Tests the recovery of a node that has lost entries or its vote (recovery.cc), one message at a time. The simulator
-// tests it in whole clusters.
+// Tests the recovery of a node that has lost entries or its vote (recovery.cc), one message at a
+// time. The simulator tests it in whole clusters.
 #include <gtest/gtest.h>
 
 #include <memory>

@@ -1,5 +1,5 @@
-// The nodes of a scenario: real cores, a network whose messages wait until the scenario delivers them,
-// and hosts that persist and apply at once unless the scenario pauses them.
+// The nodes of a scenario: real cores, a network whose messages wait until the scenario delivers
+// them, and hosts that persist and apply at once unless the scenario pauses them.
 #pragma once
 
 #include <deque>

@@ -1,4 +1,5 @@
-// Tests a follower whose state machine is wrong (state_trust.cc). It is one of two voters, and so in every quorum.
+// Tests a follower whose state machine is wrong (state_trust.cc). It is one of two voters, and so
+// in every quorum.
 #include <gtest/gtest.h>
 
 #include <memory>

@@ -1,4 +1,5 @@
-// Tests what the simulator (tests/identity_sim) cannot show: the codec, malformed input, and options that it lacks.
+// Tests what the simulator (tests/identity_sim) cannot show: the codec, malformed input, and
+// options that it lacks.
 #include <gmock/gmock.h>
 
 #include <string>

@@ -1,5 +1,6 @@
 // Random mutations of a durable log and of a model in memory, with power failures, failed syncs and
-// restarts in between. Afterwards the log must be in a state that the model had since the last sync.
+// restarts in between. Afterwards the log must be in a state that the model had since the last
+// sync.
 #include <gtest/gtest.h>
 #include <spdlog/fmt/fmt.h>
 

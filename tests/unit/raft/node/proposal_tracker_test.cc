@@ -1,4 +1,5 @@
-// The simulator (tests/sim) checks the tracker's safety. These tests check the details that it cannot see.
+// The simulator (tests/sim) checks the tracker's safety. These tests check the details that it
+// cannot see.
 #include "raft/node/proposal_tracker.h"
 
 #include <gmock/gmock.h>

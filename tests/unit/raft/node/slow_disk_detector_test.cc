@@ -7,7 +7,8 @@ namespace {
 
 using Verdict = SlowDiskDetector::Verdict;
 
-// Returns the first bad verdict within `duration_ms`, while the leader writes one entry after the other.
+// Returns the first bad verdict within `duration_ms`, while the leader writes one entry after the
+// other.
 Verdict Observe(int64_t own_ms, int64_t peers_ms, int64_t duration_ms) {
   SlowDiskDetector detector;
   for (int64_t now_ms = 0; now_ms < duration_ms; now_ms += 10) {

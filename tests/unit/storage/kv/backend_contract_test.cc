@@ -1,4 +1,5 @@
-// The contract of storage::Backend, tested with every backend of the program (storage/kv/factory.h).
+// The contract of storage::Backend, tested with every backend of the program
+// (storage/kv/factory.h).
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <unistd.h>

@@ -1,5 +1,6 @@
-// Runs the real exchange of reports among 100 simulated shards of three nodes, and prints its traffic. The
-// figures count the encoded requests and replies, without the headers of the bus and of TCP.
+// Runs the real exchange of reports among 100 simulated shards of three nodes, and prints its
+// traffic. The figures count the encoded requests and replies, without the headers of the bus and
+// of TCP.
 #include <gmock/gmock.h>
 #include <spdlog/fmt/fmt.h>
 
@@ -44,7 +45,8 @@ class Network {
     for (const ShardId id : {source, target})
       states_[id - 1].directory.slots.Assign(slots, target, 1000);
   }
-  // Returns the bytes that the first leader and the busiest other node have sent and received since the last call.
+  // Returns the bytes that the first leader and the busiest other node have sent and received since
+  // the last call.
   std::pair<uint64_t, uint64_t> TakeBytes() {
     std::pair<uint64_t, uint64_t> bytes(std::exchange(nodes_[0].bytes, 0), 0);
     for (Node& node : nodes_) bytes.second = std::max(bytes.second, std::exchange(node.bytes, 0));

@@ -1,5 +1,5 @@
-// Simulates a deployment for the planner, one second at a time. The planner, its history and the slot map are
-// the real ones. Nodes, elections and the copying of data are modelled.
+// Simulates a deployment for the planner, one second at a time. The planner, its history and the
+// slot map are the real ones. Nodes, elections and the copying of data are modelled.
 #pragma once
 
 #include <cstdint>
@@ -40,8 +40,8 @@ class World {
   Node& node(ShardId shard, uint64_t id) { return shards_.at(shard).nodes.at(id); }
 
   void Run(int seconds);
-  // Runs until the planner has had nothing to do for a minute. Returns the seconds until its last action ended,
-  // or -1 if it is still busy after `seconds_max`.
+  // Runs until the planner has had nothing to do for a minute. Returns the seconds until its last
+  // action ended, or -1 if it is still busy after `seconds_max`.
   int Settle(int seconds_max = 3600);
   // Returns the migrations of PlanSlots.
   Result<std::vector<Action>> PlanAll();

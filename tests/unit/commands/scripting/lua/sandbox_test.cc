@@ -229,8 +229,9 @@ TEST_F(SandboxTest, NanHasNoSign) {
             "nannan");
 }
 
-// Nodes with different figures stop a script at different writes. A change of the figures after a release
-// needs a feature level, or a release note that writing scripts must pause during the upgrade.
+// Nodes with different figures stop a script at different writes. A change of the figures after a
+// release needs a feature level, or a release note that writing scripts must pause during the
+// upgrade.
 TEST_F(SandboxTest, WorkAndMemoryArePinned) {
   struct Pinned {
     const char* script;
