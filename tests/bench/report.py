@@ -10,8 +10,8 @@ from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate"}
 METHOD = f"""\
-- [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets beforehand.
-  The servers run by turns, in changing order. Each turn starts a new server with an empty folder.
+- [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets in advance.
+  The servers take turns, in an order that changes. Each turn starts a new server with an empty data directory.
 - Writes are synced before the reply: Kiwi has `raft.fsync always`, and the peers have `appendonly yes` and
   `appendfsync always`. Only the caches and the row without fsync differ. RDB snapshots are off. Other options keep
   their defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
@@ -25,12 +25,12 @@ METHOD = f"""\
   `FAULT.INJECT` makes Kiwi's syncs and links take 1 ms, in each direction; the rate stays the same.
 - The caches and the row without fsync compare `raft.fsync no` with no persistence, and show the peak resident
   size. The full caches get SETs of random keys, four times as many as fit.
-- The Zipf cache gets nine GETs for each SET, and a SET stores a key that was missed, if there is one.
+- The Zipf cache gets nine GETs for each SET, and a SET stores a key that a GET missed, if there is one.
   TTLs are 1 to 60 s, the Zipf exponent is 1, and `allkeys-lru` keeps 128 MB of 500 MB.
   Fewer keys expire between two reads on a faster server, so throughput affects the hit rate.
-- The queue uses the BullMQ library, with {CONNECTIONS} jobs under way. Its figures count whole jobs.
+- The queue uses the BullMQ library, with {CONNECTIONS} jobs in flight. Its figures count whole jobs.
   One Node.js process adds and runs them, and may be the limit.
-- The leaderboard gets ZINCRBY, ZREVRANK and the top ten as 5 : 4 : 1.
+- The leaderboard gets ZINCRBY, ZREVRANK and top-ten queries in the ratio 5 : 4 : 1.
 - The three nodes hold 500 MB and share the cores and the disk. After a third of the time, a follower is killed and
   removed, and an empty node joins. Usual memory is the median resident size before that. The peak is that of any node.
 """
