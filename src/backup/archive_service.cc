@@ -58,27 +58,27 @@ bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
 
 ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
     : engine_(*engine), node_(engine->node()), clock_(clock) {
-  if (engine_.log_on_disk()) Load();
+  if (engine_.disk().log_on_disk()) Load();
 }
 
 // Ignores a `backup-mark` file that is damaged, or was written before a recovery changed
 // Membership::generation.
 void ArchiveService::Load() {
-  const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.dir() + kBackupMarkName);
+  const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.disk().path() + kBackupMarkName);
   const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
-  const Result<raft::InitialState> state = engine_.log().GetInitialState();
+  const Result<raft::InitialState> state = engine_.disk().log().GetInitialState();
   if (!mark || !state.ok() || mark->generation != state->membership.generation) return;
   last_backup_unix_s_ = mark->backup_unix_s;
   node_.persister().SetArchived(mark->archived);
 }
 
 Status ArchiveService::Store() {
-  if (!engine_.log_on_disk()) return {};
+  if (!engine_.disk().log_on_disk()) return {};
   const raft::LogIndex archived = node_.persister().archived();
   const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived};
   stored_ns_ = clock_->MonotonicNs();
   const Status status =
-      storage::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
+      storage::ReplaceFile(engine_.disk().path() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
   if (status.ok()) {
     stored_index_ = archived;
   } else {
@@ -107,7 +107,7 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
   piece.commit_index = status.commit_index;
   piece.leads = status.role == raft::Role::kLeader;
   piece.stamp = fmt::format("build={} level={} key={}", BuildId(), node_.feature_level(),
-                            storage::KeyName(engine_.keys().current()));
+                            storage::KeyName(engine_.disk().keys().current()));
   if (index > status.last_index) {
     if (!piece.leads || !node_.ReadAllowed()) return piece;  // Another node may have the entry.
     return Status(StatusCode::kMismatch,
@@ -119,7 +119,7 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
     MutexLock lock(mu_);
     SetArchived(index);
   }
-  const raft::LogIndex last = std::min(status.commit_index, engine_.log().LastIndex());
+  const raft::LogIndex last = std::min(status.commit_index, engine_.disk().log().LastIndex());
   if (index >= last) return piece;
   Result<std::string> frame = ReadFrame(generation, index, last);
   piece.compacted = frame.status().code() == StatusCode::kCompacted;
@@ -130,10 +130,11 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
 
 Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogIndex index,
                                               raft::LogIndex last) {
-  KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.log().TermAt(index));
-  KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint, ReadFingerprint(engine_.log(), index));
+  KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.disk().log().TermAt(index));
+  KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint,
+                        ReadFingerprint(engine_.disk().log(), index));
   KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
-                        engine_.log().Entries(index + 1, last + 1, kFrameBytes));
+                        engine_.disk().log().Entries(index + 1, last + 1, kFrameBytes));
   // The disk may still hold uncommitted entries of an old leader, which the core has replaced
   // already.
   bool committed = false;
@@ -143,7 +144,7 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
   });
   if (!committed || !AwaitMajoritySynced(node_, entries.back().index)) return std::string();
   return EncodeFrame(generation, previous_term, previous_fingerprint, entries,
-                     engine_.shared_keys());
+                     engine_.disk().shared_keys());
 }
 
 Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {

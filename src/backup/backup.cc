@@ -14,7 +14,7 @@ namespace {
 
 constexpr size_t kPieceBytes = size_t{1} << 20;
 
-Status WriteClone(const request::EngineOptions& options, const RestoreSource& source,
+Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, const std::string& path, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(Image image,
                         Image::Load(source, options.keys, options.node.feature_level, clock));
@@ -34,7 +34,7 @@ Status WriteClone(const request::EngineOptions& options, const RestoreSource& so
 
 }  // namespace
 
-Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
+Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
   datadir::StagedFile staged(options.dir, options.keys);
@@ -43,7 +43,7 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   // Nothing to do: an earlier start has restored the backup, and was interrupted while
   // bootstrapping the cluster from it.
   if (pending && stored->token.value().staged.starts_with(identity::kClonePrefix)) return {};
-  if (pending || !datadir::IsUninitialized(request::PlaceOf(options))) {
+  if (pending || !datadir::IsUninitialized(datadir::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
                 " is not empty. If an earlier restore has filled it, start kiwi-server --dir " +

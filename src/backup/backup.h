@@ -26,7 +26,7 @@ namespace kiwi::backup {
 // which the next start bootstraps a new cluster. Unless `users` is null, it takes precedence over
 // the restored users. Returns kInvalidArgument if the directory has data. After any error the
 // directory is still uninitialized.
-Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
+Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
 // One piece of a backup that a client fetches. An empty piece marks the end.

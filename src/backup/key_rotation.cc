@@ -17,9 +17,9 @@ namespace {
 raft::LogIndex LastDroppableIndex(request::Engine& engine) {
   constexpr uint64_t kKeptBytesMax = 64 << 20;
   const raft::LogIndex hold = engine.node().persister().ArchiverHold();
-  const raft::LogIndex last = engine.log().LastIndex();
+  const raft::LogIndex last = engine.disk().log().LastIndex();
   if (hold >= last) return hold;
-  const uint64_t bytes = engine.log().BytesOnDisk(hold + 1, last + 1, raft::kNoLimit);
+  const uint64_t bytes = engine.disk().log().BytesOnDisk(hold + 1, last + 1, raft::kNoLimit);
   return bytes <= kKeptBytesMax ? hold : raft::kNoLimit;
 }
 
@@ -28,7 +28,7 @@ raft::LogIndex LastDroppableIndex(request::Engine& engine) {
 Result<KeyReport> KeyRotation::Run() {
   if (running_.exchange(true)) return Status(StatusCode::kBusy, "a key rotation is running");
   const Status status = Rotate();
-  const std::vector<storage::KeyId> keys = engine_.keys().ids();
+  const std::vector<storage::KeyId> keys = engine_.disk().keys().ids();
   running_ = false;
   KIWI_RETURN_IF_ERROR(status);
   return KeyReport{.key = storage::KeyName(keys.front()),
@@ -37,26 +37,26 @@ Result<KeyReport> KeyRotation::Run() {
 
 Status KeyRotation::Rotate() {
   KIWI_RETURN_IF_ERROR(SwitchKeys());
-  const storage::KeyId key = engine_.keys().current();
-  const std::vector<storage::KeyId> needed = engine_.needed_keys();
+  const storage::KeyId key = engine_.disk().keys().current();
+  const std::vector<storage::KeyId> needed = engine_.disk().needed_keys();
   if (needed.size() == 1) return {};
   KIWI_LOG(kInfo, "rotating the encryption key key={} needed={}", storage::KeyName(key),
            storage::KeyNames(needed));
   KIWI_RETURN_IF_ERROR(RewriteData());
-  KIWI_RETURN_IF_ERROR(engine_.SetNeededKeys({key}));
+  KIWI_RETURN_IF_ERROR(engine_.disk().SetNeededKeys({key}));
   KIWI_LOG(kInfo, "key rotation finished, the data need no other key key={}",
            storage::KeyName(key));
   return {};
 }
 
 Status KeyRotation::SwitchKeys() {
-  if (engine_.keys().source().empty()) {
+  if (engine_.disk().keys().source().empty()) {
     return {StatusCode::kConfig,
             "this node has no keys: set storage.encryption-key-file or "
             "storage.encryption-key-command, and restart it"};
   }
-  KIWI_ASSIGN_OR_RETURN(const auto fresh, storage::Keyring::Load(engine_.keys().source()));
-  std::vector<storage::KeyId> needed = engine_.needed_keys();
+  KIWI_ASSIGN_OR_RETURN(const auto fresh, storage::Keyring::Load(engine_.disk().keys().source()));
+  std::vector<storage::KeyId> needed = engine_.disk().needed_keys();
   if (const Status has = fresh->CheckHas(needed); !has.ok()) {
     KIWI_LOG(kWarn,
              "rotating away from a key that only this node holds, older backups may be unreadable "
@@ -65,9 +65,9 @@ Status KeyRotation::SwitchKeys() {
   }
   if (std::ranges::find(needed, fresh->current()) == needed.end()) {
     needed.push_back(fresh->current());
-    KIWI_RETURN_IF_ERROR(engine_.SetNeededKeys(needed));
+    KIWI_RETURN_IF_ERROR(engine_.disk().SetNeededKeys(needed));
   }
-  engine_.keys().Replace(*fresh, needed);
+  engine_.disk().keys().Replace(*fresh, needed);
   return {};
 }
 
@@ -78,7 +78,7 @@ Status KeyRotation::RewriteData() {
     return {StatusCode::kBusy, "this node is receiving a snapshot"};
   Status status = engine_.node().applier().WaitCheckpoint();
   if (status.ok()) {
-    status = datadir::RenewLog(engine_.node(), engine_.log(), engine_.snapshots(),
+    status = datadir::RenewLog(engine_.node(), engine_.disk().log(), engine_.snapshots(),
                                LastDroppableIndex(engine_));
   }
   if (status.ok()) status = engine_.ResealUsers();
@@ -97,9 +97,9 @@ constexpr std::chrono::seconds kKeyCommandInterval{10};  // A command may call a
 }  // namespace
 
 Status KeyWatch::Start() {
-  if (engine_.keys().source().empty()) return {};
+  if (engine_.disk().keys().source().empty()) return {};
   return thread_.StartLoop("kiwi-keys", [this] {
-    const bool file = !engine_.keys().source().file.empty();
+    const bool file = !engine_.disk().keys().source().file.empty();
     while (thread_.Sleep(file ? kKeyFileInterval : kKeyCommandInterval)) Check();
   });
 }
@@ -110,10 +110,10 @@ std::string KeyWatch::fault() const {
 }
 
 void KeyWatch::Check() {
-  const std::vector<storage::KeyId> needed = engine_.needed_keys();
-  const auto keys = storage::Keyring::Peek(engine_.keys().source(), &thread_.stop_flag());
+  const std::vector<storage::KeyId> needed = engine_.disk().needed_keys();
+  const auto keys = storage::Keyring::Peek(engine_.disk().keys().source(), &thread_.stop_flag());
   if (thread_.stopping()) return;
-  if (needed != engine_.needed_keys()) return;  // A rotation ran meanwhile.
+  if (needed != engine_.disk().needed_keys()) return;  // A rotation ran meanwhile.
   const Status status = keys.ok() ? (*keys)->CheckHas(needed) : keys.status();
   {
     MutexLock lock(mu_);

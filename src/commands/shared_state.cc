@@ -357,4 +357,16 @@ void CopySharedUsers(Records& records, Args args) {
 
 Family SharedStateCommands() { return {Group::kCluster, kSharedStateCommands}; }
 
+void ApplyUserChange(Args args, keyspace::Records& records) {
+  std::string unused;
+  resp::ReplyWriter reply(&unused, 2);
+  acl::ApplyUsersCommand(records, args, reply);
+  CopySharedUsers(records, args);
+}
+
+void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records) {
+  const std::vector<std::string_view> args(command.begin(), command.end());
+  ApplyUserChange(Args(args), records);
+}
+
 }  // namespace kiwi::commands

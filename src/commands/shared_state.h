@@ -67,4 +67,8 @@ std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 // other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
+// Applies a logged command to `records` if it changes ACL users, and ignores it otherwise.
+void ApplyUserChange(Args args, keyspace::Records& records);
+void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records);
+
 }  // namespace kiwi::commands

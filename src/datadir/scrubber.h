@@ -16,17 +16,13 @@
 #include "base/status.h"
 #include "base/thread.h"
 #include "datadir/log_summary.h"
+#include "datadir/options.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/log/durable_log.h"
 #include "raft/node/node.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::datadir {
-
-struct ScrubOptions {
-  uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
-  int64_t interval_ms = 60'000;         // pause before each pass
-};
 
 // Reads all blocks of a checkpoint, without decoding their contents. Returns kCorruption if the
 // file is damaged or missing. `pace` works as in DurableLog::Verify.

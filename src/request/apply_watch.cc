@@ -18,7 +18,6 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
@@ -43,12 +42,6 @@ int HangSignal() { return SIGRTMIN; }
 // blamed on a command.
 thread_local ApplyWatch* t_applying = nullptr;
 
-// The mark file is smaller than a sector and is overwritten in place, so a mark can be written on a
-// full disk.
-constexpr datadir::SmallFileFormat kMarkFormat = {.name = "apply mark", .magic = "KIWI-MRK"};
-enum MarkFlag : uint8_t { kMarkStuck = 1, kMarkProof = 2, kMarkReplaying = 4 };
-using CommandName = std::array<char, 48>;
-
 constexpr off_t kMarkFileBytes = 114;
 
 // Encodes the mark file without allocating, for signal handlers.
@@ -56,10 +49,12 @@ class MarkBytes {
  public:
   template <typename... Fields>
   explicit MarkBytes(const Fields&... fields) {
-    size_ = kMarkFormat.magic.copy(bytes_.data(), kMarkFormat.magic.size());
-    Put(kMarkFormat.version);
+    size_ =
+        datadir::kApplyMarkFormat.magic.copy(bytes_.data(), datadir::kApplyMarkFormat.magic.size());
+    Put(datadir::kApplyMarkFormat.version);
     (Put(fields), ...);
-    static_assert(kMarkFormat.magic.size() + 1 + (sizeof(Fields) + ...) + sizeof(uint32_t) ==
+    static_assert(datadir::kApplyMarkFormat.magic.size() + 1 + (sizeof(Fields) + ...) +
+                      sizeof(uint32_t) ==
                   kMarkFileBytes);
     Put(ExtendCrc32c(0, view()));
   }
@@ -145,37 +140,6 @@ void WriteBacktrace() {
 
 }  // namespace
 
-std::string StoredMark::Describe() const {
-  return std::string(NameRecord(mark.position, command).view());
-}
-
-StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
-  const auto bytes = datadir::ReadSmallFile(dir + "/" + kApplyMarkFileName);
-  if (!bytes.ok() || !bytes->has_value()) return {};
-  Result<std::string_view> body = kMarkFormat.Unwrap(**bytes);
-  StoredMark stored;
-  raft::ApplyMark& mark = stored.mark;
-  uint64_t owner = 0;
-  uint8_t flags = 0;
-  CommandName name{};
-  const auto get = [&body](auto*... fields) { return (GetFixed(&*body, fields) && ...); };
-  if (!body.ok() ||
-      !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.poison_skip_index,
-           &mark.poison_skip_term, &mark.failures, &flags, &name) ||
-      owner != disk_id) {
-    return {};
-  }
-  mark.stuck = (flags & kMarkStuck) != 0;
-  mark.proof = (flags & kMarkProof) != 0;
-  stored.replaying = (flags & kMarkReplaying) != 0;
-  stored.command.assign(name.begin(), std::ranges::find(name, '\0'));
-  return stored;
-}
-
-Status RemoveApplyMark(const std::string& dir) {
-  return storage::RemoveAll(dir + "/" + kApplyMarkFileName);
-}
-
 ApplyWatch::~ApplyWatch() {
   Stop();
   MutexLock lock(file_mu_);
@@ -186,7 +150,7 @@ raft::ApplyMark ApplyWatch::Open(const std::string& dir, uint64_t disk_id,
                                  raft::LogIndex last_index) {
   dir_ = dir;
   disk_id_ = disk_id;
-  last_run_ = ReadApplyMark(dir, disk_id);
+  last_run_ = datadir::ReadApplyMark(dir, disk_id);
   replay_end_ = last_index;
   trace_end_ = last_run_.replaying ? last_index : 0;
   if (const raft::ApplyMark& mark = last_run_.mark; mark.failures != 0) {
@@ -233,14 +197,14 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   // If the mark could not be written, try to remove the file and carry on. A stale file could
   // falsely prove that a record was never applied, whereas a missing one only keeps this node from
   // skipping poison records.
-  if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
+  if (status.ok() || rule.idle.proof || !datadir::RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
   return {};
 }
 
 Status ApplyWatch::OpenAndSync() {
-  const std::string path = dir_ + "/" + kApplyMarkFileName;
+  const std::string path = dir_ + "/" + datadir::kApplyMarkFileName;
   const bool opens = fd_ < 0;
   if (opens) fd_ = open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
   if (Write(rule_.idle, last_run_.command) && ftruncate(fd_, kMarkFileBytes) == 0 &&
@@ -255,9 +219,10 @@ Status ApplyWatch::OpenAndSync() {
 
 bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) const {
   if (fd_ < 0) return false;
-  const uint8_t flags = (mark.stuck ? kMarkStuck : 0) | (mark.proof ? kMarkProof : 0) |
-                        (replaying_ ? kMarkReplaying : 0);
-  CommandName name{};
+  const uint8_t flags = (mark.stuck ? datadir::kMarkStuck : 0) |
+                        (mark.proof ? datadir::kMarkProof : 0) |
+                        (replaying_ ? datadir::kMarkReplaying : 0);
+  datadir::MarkedCommandName name{};
   if (mark.failures != 0) command.copy(name.data(), name.size());
   const MarkBytes bytes(disk_id_, mark.position.index, mark.position.record, mark.term,
                         mark.poison_skip_index, mark.poison_skip_term, mark.failures, flags, name);

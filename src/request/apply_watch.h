@@ -27,26 +27,10 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "base/thread.h"
+#include "datadir/apply_mark.h"
 #include "raft/node/poison_tracker.h"
 
 namespace kiwi::request {
-
-inline constexpr char kApplyMarkFileName[] = "apply-mark";
-
-struct StoredMark {
-  raft::ApplyMark mark;
-  bool replaying = false;  // The run ended before it had replayed its existing log.
-  std::string command;
-
-  // Returns "position=INDEX:RECORD command=NAME".
-  std::string Describe() const;
-};
-
-// Reads the mark file in `dir`. Returns an empty mark if the file is missing or damaged, or belongs
-// to another log.
-StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id);
-// Removes the file durably, if there is one.
-Status RemoveApplyMark(const std::string& dir);
 
 class ApplyWatch {
  public:
@@ -140,7 +124,7 @@ class ApplyWatch {
   uint64_t disk_id_ = 0;
   raft::LogIndex replay_end_ = 0;
   raft::LogIndex trace_end_ = 0;  // The records up to this entry are marked in advance.
-  StoredMark last_run_;
+  datadir::StoredMark last_run_;
   std::function<Probe()> probe_;
   std::vector<std::string> restart_args_;
   std::vector<char*> restart_argv_;

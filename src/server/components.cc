@@ -21,8 +21,8 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
   cluster.transport.tls = options.tls.get();
-  cluster.remembered = engine.remembered_membership();
-  return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.log(),
+  cluster.remembered = engine.disk().remembered_membership();
+  return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.disk().log(),
                                                &engine.applier(), &services->health, pubsub, clock);
 }
 
@@ -121,7 +121,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   .channel = &channel,
                   .loops = &loops,
                   .workers = &workers},
-                 &path.recorder, request::PlaceOf(options.engine).log_path,
+                 &path.recorder, datadir::PlaceOf(options.engine).log_path,
                  [this](metrics::Report& out) { AddStats(out); }),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
       debug(local_node()),
@@ -173,7 +173,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   engine->applier().Connect(
       &path, [this](raft::RecordPosition position, std::string_view name, std::string_view bytes) {
         audit.AddPoisonSkip(position.ToString(), name);
-        engine->SavePoisonRecord(bytes);
+        engine->disk().SavePoisonRecord(bytes);
       });
 }
 

@@ -250,7 +250,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .faults = faults.get()});
   Components& parts = server.parts();
   parts.membership.identity.SetNextStart(
-      [&] { return ReadNextStart(line, config, parts.engine->remembered_membership()); });
+      [&] { return ReadNextStart(line, config, parts.engine->disk().remembered_membership()); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
   if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);

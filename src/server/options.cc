@@ -212,7 +212,7 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.breaker = config.Read(request::BreakerRows);
   options.debug_access = config.Read(connection::ClientRows).debug_access;
 
-  request::EngineOptions& engine = options.engine = config.Read(request::EngineRows);
+  datadir::DataDirOptions& engine = options.engine = config.Read(datadir::DataDirRows);
   engine.self = SelfOf(options.member, options.ports);
   engine.boot_id = config.Read(FaultRows).boot_id;
   engine.keyspace = config.Read(keyspace::SettingRows);
@@ -293,7 +293,7 @@ Status CheckFolders(const Config& config) {
 
 Status LoadKeys(const Config& config, ServerOptions* options) {
   KIWI_ASSIGN_OR_RETURN(options->engine.keys,
-                        storage::Keyring::Load(config.Read(request::KeySourceRows)));
+                        storage::Keyring::Load(config.Read(datadir::KeySourceRows)));
   return {};
 }
 
@@ -367,9 +367,9 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(membership::MemberRows);
   table->Add(raft::NodeRows);
   table->Add(raft::TimeoutRows);
-  table->Add(request::EngineRows);
+  table->Add(datadir::DataDirRows);
   table->Add(keyspace::SettingRows);
-  table->Add(request::KeySourceRows);
+  table->Add(datadir::KeySourceRows);
   table->Add(memory::DefragmenterRows);
   table->Add(shards::ShardRows);
   table->Add(ServiceRows);

@@ -30,7 +30,7 @@ class Server;
 
 // The options as they were at the start.
 struct ServerOptions {
-  request::EngineOptions engine;
+  datadir::DataDirOptions engine;
   membership::MemberOptions member;
   std::optional<membership::ClusterOptions> cluster;  // Absent if the node can never have peers.
   identity::Peers peers;

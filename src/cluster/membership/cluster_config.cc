@@ -41,7 +41,7 @@ void RecordFeatureLevel(raft::Node& node) {
 
 bool IsOnlyMember(request::Engine& engine) {
   const raft::NodeStatus status = engine.node().GetStatus();
-  return engine.identity().fenced_by == 0 &&
+  return engine.disk().identity().fenced_by == 0 &&
          status.membership.voters == std::vector<raft::NodeId>{status.id} &&
          status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
@@ -117,12 +117,12 @@ std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
 }
 
 Status ClusterConfig::PresumeNewestUsers() {
-  if (!engine_.surviving_records().Freeze().empty()) {
-    users_.Presume(engine_.surviving_records());
+  if (!engine_.disk().surviving_records().Freeze().empty()) {
+    users_.Presume(engine_.disk().surviving_records());
     return {};
   }
   keyspace::Records newest;
-  const raft::LogReader& log = engine_.log();
+  const raft::LogReader& log = engine_.disk().log();
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
@@ -130,12 +130,12 @@ Status ClusterConfig::PresumeNewestUsers() {
   // stuck at a record.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
-      last_run.poison_skip_index > engine_.loaded_index() || last_run.failures != 0) {
-    const Status read = request::ApplyUserChanges(log, engine_.loaded_index() + 1, newest);
+      last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.failures != 0) {
+    const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   }
-  request::ApplyUserChange(FirstUsersCommand(), newest);
+  commands::ApplyUserChange(FirstUsersCommand(), newest);
   users_.Presume(newest);
   return {};
 }

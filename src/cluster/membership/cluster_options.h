@@ -112,7 +112,7 @@ struct ClusterOptions {
   raft::SnapshotTransferOptions transfer;
   // Configured addresses (raft.initial-members), tried in turn with the recorded ones.
   std::vector<raft::PeerAddress> addresses;
-  // The newest membership known at the start (Engine::remembered_membership). It may be newer than
+  // The newest membership known at the start (DataDir::remembered_membership). It may be newer than
   // the log's.
   raft::Membership remembered;
   NodeSetOptions node_set;

@@ -51,7 +51,7 @@ std::string HealthCheck::FindLocalFault() const {
   if (local_.draining()) return "shutting down";
   if (std::string why = node.poison().Explain(); !why.empty()) return "waiting: " + why;
   if (!local_.gate->open()) return local_.gate->condition().ToString();
-  if (local_.engine->repairing() && node.leader() == raft::kNoNode) {
+  if (local_.engine->disk().repairing() && node.leader() == raft::kNoNode) {
     return "this node has lost data on its disk, and waits for a majority of intact members to "
            "elect a leader that repairs it";
   }

@@ -254,7 +254,7 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
     // the node serves.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
-    if (hello->whole_record && view.record) view.record = local_.engine->identity().token;
+    if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
     if (restarting_) return Restarting();  // view.record may already be that of the next start.
     return Encode(view);
   }
@@ -380,15 +380,15 @@ Result<NextStart> IdentityService::ReadNextStart() const {
 
 Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
-  KIWI_RETURN_IF_ERROR(local_.engine->CheckFreeSpace());
-  if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->needed_keys()));
+  KIWI_RETURN_IF_ERROR(local_.engine->disk().CheckFreeSpace());
+  if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->disk().needed_keys()));
   return Encode(start.peers);
 }
 
 Status IdentityService::Take(const JoinToken& token) {
   MutexLock lock(disk_mu_);
   NodeView self = OwnView();
-  const datadir::Identity stored = local_.engine->identity();
+  const datadir::Identity stored = local_.engine->disk().identity();
   if (restarting_) return stored.token == token ? Status() : Restarting();
   if (identity::HasTaken(self, token)) return {};
   // The join token makes this node a member only at its next start, so check it against that
@@ -398,9 +398,10 @@ Status IdentityService::Take(const JoinToken& token) {
   KIWI_RETURN_IF_ERROR(identity::CheckToken(self, token));
   // Reload the encryption keys: rotations do not reach an uninitialized node, so the key that it
   // read at start may be retired.
-  if (self.uninitialized()) local_.engine->keys().Replace(*start.keys);
-  const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), token);
-  if (next.keeps_log() && !local_.engine->log_on_disk())
+  if (self.uninitialized()) local_.engine->disk().keys().Replace(*start.keys);
+  const datadir::Identity next =
+      datadir::IdentityFor(self, local_.engine->disk().configured_id(), token);
+  if (next.keeps_log() && !local_.engine->disk().log_on_disk())
     KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());
   KIWI_LOG(
       kInfo,
@@ -411,7 +412,7 @@ Status IdentityService::Take(const JoinToken& token) {
   restarting_ = true;
   local_.Retire();
   UpdateGate(self);
-  Status status = local_.engine->SetIdentity(next);
+  Status status = local_.engine->disk().SetIdentity(next);
   const bool posted = remote_ && local_.cluster->admin().Post([this] {
     std::this_thread::sleep_for(kReplyPause);
     restart_();
@@ -423,11 +424,11 @@ Status IdentityService::Take(const JoinToken& token) {
 Status IdentityService::Fence(const raft::Membership& successor) {
   MutexLock lock(disk_mu_);
   if (restarting_) return Restarting();
-  datadir::Identity fenced = local_.engine->identity();
+  datadir::Identity fenced = local_.engine->disk().identity();
   if (identity::IsFencedBy(OwnView(), successor)) fenced.fenced_by = successor.generation;
   if (fenced.fenced_by == 0) return {};
   local_.Retire();
-  Status status = local_.engine->SetIdentity(fenced);
+  Status status = local_.engine->disk().SetIdentity(fenced);
   UpdateGate(OwnView());
   return status;
 }
@@ -436,13 +437,13 @@ Result<std::string> IdentityService::Stage(const identity::Request& request) {
   MutexLock lock(disk_mu_);
   if (restarting_) return Restarting();
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
-    return local_.engine->staged().Read(read->offset);
+    return local_.engine->disk().staged().Read(read->offset);
   staging_until_ns_ = local_.clock->MonotonicNs() + kRestartNs;
   const auto* const write = std::get_if<identity::WriteStaged>(&request);
   const Status status = write != nullptr
-                            ? local_.engine->staged().Write(write->offset, write->bytes)
+                            ? local_.engine->disk().staged().Write(write->offset, write->bytes)
                             : local_.engine->StageOwn();
-  Result<std::string> name = local_.engine->RefreshStaged();
+  Result<std::string> name = local_.engine->disk().RefreshStaged();
   KIWI_RETURN_IF_ERROR(status);
   return name;
 }

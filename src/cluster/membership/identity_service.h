@@ -109,7 +109,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
   std::function<std::string(bool)> shard_view_;
   std::function<Result<NextStart>()> next_start_ = [this] {
-    return NextStart{peers_, local_.engine->shared_keys()};
+    return NextStart{peers_, local_.engine->disk().shared_keys()};
   };
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;

@@ -36,7 +36,7 @@ ClusterReport MembershipAdmin::Report(bool tls) {
   ClusterReport report;
   const raft::Membership& group = status.membership.cluster_id != 0
                                       ? status.membership
-                                      : local_.engine->remembered_membership();
+                                      : local_.engine->disk().remembered_membership();
   report.cluster_id = group.cluster_id;
   report.shard = group.shard;
   report.generation = identity::GenerationNumber(group.generation);

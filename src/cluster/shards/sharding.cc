@@ -103,7 +103,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
   // If this node has lost its log, report the slots and users that are left on its disk: a recovery
   // needs them.
-  const keyspace::Records& surviving = node.engine->surviving_records();
+  const keyspace::Records& surviving = node.engine->disk().surviving_records();
   identity_.SetShardView([this, state = commands::LoadShardState(surviving),
                           version = commands::SharedVersion(surviving)](bool intact) {
     ShardView own = check_in_.View();

@@ -29,6 +29,7 @@
 #include "commands/scripting/script_call.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
+#include "datadir/apply_mark.h"
 #include "datadir/identity.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/scripts.h"
@@ -37,7 +38,6 @@
 #include "raft/identity/view.h"
 #include "raft/node/entry_codec.h"
 #include "request/applier.h"
-#include "request/apply_watch.h"
 #include "request/bans.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
@@ -250,7 +250,7 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
         {{"node_id", node->label().node_id}, {"backend", node->label().log_engine}});
   Print(fmt::format("encryption keys={}\n", storage::KeyNames(node->label().keys)),
         {{"encryption_keys", storage::KeyNames(node->label().keys)}});
-  const request::StoredMark last_run = request::ReadApplyMark(source.path, node->label().disk_id);
+  const datadir::StoredMark last_run = datadir::ReadApplyMark(source.path, node->label().disk_id);
   if (last_run.mark.failures != 0)
     Print(fmt::format("the last run ended while it applied a command {}\n", last_run.Describe()),
           {{"ended_while_applying", last_run.Describe()}});

@@ -74,8 +74,8 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     sent_ = DigestOf(*sender_);
   }
 
-  request::EngineOptions Options(const std::string& name) const {
-    request::EngineOptions options;
+  DataDirOptions Options(const std::string& name) const {
+    DataDirOptions options;
     options.dir = dir_.Child(name);
     options.log_engine = GetParam();
     options.node.core.id = 2;
@@ -101,7 +101,7 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     batch.hard_state = &hard_state;
     batch.snapshot = &stage.meta();
     batch.state_dir = &stage.state_dir();
-    return engine.log().Write(batch);
+    return engine.disk().log().Write(batch);
   }
 
   testing::TempDir dir_;
@@ -245,7 +245,7 @@ class SnapshotCrash : public SnapshotKeeperTest {
  protected:
   // Opens a receiver whose files can lose power.
   std::unique_ptr<request::Engine> OpenOnFaultFs(const std::string& name) {
-    request::EngineOptions options = Options(name);
+    DataDirOptions options = Options(name);
     options.fault_fs = &fault_fs_;
     Result<std::unique_ptr<request::Engine>> engine =
         request::Engine::Open(options, &SystemClock());
@@ -271,7 +271,7 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     raft::LogBatch batch;
     batch.hard_state = &hard_state;
     batch.snapshot = &begun;
-    ASSERT_TRUE(receiver->log().Write(batch).ok());
+    ASSERT_TRUE(receiver->disk().log().Write(batch).ok());
     const Digest old = DigestOf(*receiver);
 
     auto stage = receiver->applier().StageSnapshot().value();
@@ -289,7 +289,7 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     ASSERT_NE(receiver, nullptr);
     const bool is_new = crash_at >= kRecorded;
     EXPECT_EQ(DigestOf(*receiver), is_new ? sent_ : old) << "crash at step " << crash_at;
-    EXPECT_EQ(receiver->log().GetSnapshot()->index, is_new ? 500u : 20u);
+    EXPECT_EQ(receiver->disk().log().GetSnapshot()->index, is_new ? 500u : 20u);
     EXPECT_EQ(States(name).size(), 1u) << "what does not count is removed";
     receiver.reset();
   }
@@ -343,7 +343,7 @@ TEST_P(SnapshotCrash, AMissingStateIsReportedAsDamage) {
     raft::SnapshotMeta meta{.index = 9, .term = 1, .membership = {}};
     meta.membership.voters = {2};
     const std::string gone = "state-0123456789abcdef";
-    ASSERT_TRUE(receiver->log().ApplySnapshot(meta, &gone).ok());
+    ASSERT_TRUE(receiver->disk().log().ApplySnapshot(meta, &gone).ok());
   }
   const auto receiver = Open("receiver");
   receiver->node().SetScheduler([](bool) {});
@@ -366,8 +366,7 @@ TEST_P(SnapshotCrash, DivergenceEvidenceAndMarkSurviveCheckpoints) {
   const auto file = keyspace::CheckpointFile::Open(*storage::OpenBackendFiles(folder).value(),
                                                    evidence.filename());
   EXPECT_EQ(file.value()->meta().applied_index, 500u);
-  EXPECT_TRUE(
-      StateStore::Open(request::StateOptionsOf(Options("sender"), 0), "state").value()->diverged());
+  EXPECT_TRUE(StateStore::Open(StateOptionsOf(Options("sender"), 0), "state").value()->diverged());
 }
 
 // --- backups ---

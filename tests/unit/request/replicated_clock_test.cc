@@ -22,7 +22,7 @@ class ReplicatedClock : public ::testing::Test {
   void SetUp() override { Open(); }
   void Open() {
     engine_.reset();
-    EngineOptions options;
+    datadir::DataDirOptions options;
     options.dir = folder_.path();
     options.node.core.id = 1;
     options.node.fsync = raft::FsyncMode::kNo;

@@ -1,0 +1,228 @@
+// DataDir owns one node's data directory: its lock, its small files and its log.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "datadir/data_label.h"
+#include "datadir/identity.h"
+#include "datadir/log_summary.h"
+#include "datadir/options.h"
+#include "datadir/repair.h"
+#include "datadir/state_store.h"
+#include "keyspace/checkpoint.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/records.h"
+#include "raft/core/storage.h"
+#include "raft/identity/view.h"
+#include "raft/log/durable_log.h"
+#include "raft/node/entry_codec.h"
+#include "storage/crypt/keyring.h"
+#include "storage/fs/directory_lock.h"
+
+namespace kiwi::raft {
+struct NodeStatus;
+}
+
+namespace kiwi::datadir {
+
+// Encodes commands as the first log entry of a generation or a term. The entry has no timestamp,
+// because earlier entries that are not applied yet may still change the replicated clock's offset.
+raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands);
+
+// The state that DataDir::Open has loaded, from which the Raft node starts.
+struct LoadedState {
+  std::shared_ptr<StateStore> store;
+  std::unique_ptr<keyspace::Keyspace> keyspace;
+  std::unique_ptr<keyspace::Checkpointer> checkpointer;  // Uses `store` and `keyspace`.
+  StateOptions state_options;    // The options for opening further state directories.
+  raft::EntryTime entry_time;    // The replicated clock of the checkpoint.
+  bool vote_maybe_lost = false;  // A repair has discarded the log that held this node's vote.
+  bool found_damage = false;
+};
+
+// Any thread may call the methods, unless they say otherwise.
+class DataDir {
+ public:
+  // Locks the directory, carries out a pending order to join or bootstrap a cluster
+  // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log,
+  // and loads the last checkpoint.
+  //
+  // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized
+  // node, or one with damage that no peer can repair, gets an empty log and state in memory that
+  // belong to no cluster.
+  //
+  // Returns kBusy if another server holds the lock.
+  static Result<std::unique_ptr<DataDir>> Open(DataDirOptions options, Clock* clock);
+  // Transfers ownership of the loaded state. Call it once, and destroy the state before this
+  // object, which holds the lock.
+  LoadedState TakeLoadedState() { return std::move(loaded_); }
+
+  const std::string& path() const { return dir_; }
+  const std::string& log_path() const { return log_path_; }
+  uint64_t disk_id() const { return disk_id_; }
+  raft::DurableLog& log() { return *log_; }
+  // Returns the last entry that the checkpoint loaded by Open contains.
+  raft::LogIndex loaded_index() const { return loaded_index_; }
+  // Returns true unless the configured log engine is `memory`.
+  bool persistent() const { return persistent_; }
+  // Returns false if the node is not persistent(), or if Open has substituted an empty log.
+  bool log_on_disk() const { return shutdown_marker_.has_value(); }
+  // Returns the log summary as Open left it. The Scrubber updates the file from then on.
+  const LogSummary& initial_summary() const { return summary_; }
+  // Returns the newest membership known at the start, from the log or from other files.
+  const raft::Membership& remembered_membership() const { return remembered_; }
+
+  // --- Data that survived damage ---
+
+  // Returns true from the detection of lost or damaged data until the node has caught up.
+  bool repairing() const { return repairing_.load(); }
+  // Fills surviving_records(). Call it after Open if repairing(), before other threads start.
+  Status LoadSurvivingRecords();
+  // Returns the keyspace records that survived disk damage: those of the surviving checkpoint,
+  // updated with the newest known ACL users.
+  const keyspace::Records& surviving_records() const { return surviving_.records; }
+  // Opens the state directory of the newest checkpoint that survived damage. Returns
+  // kInvalidArgument if there is none.
+  Result<std::shared_ptr<StateStore>> OpenSurvivingCheckpoint() const;
+
+  // --- Identity ---
+
+  raft::NodeId configured_id() const { return configured_id_; }
+  // Describes this disk for kiwi-ctl and the peers, given the status of the Raft node that runs on
+  // it and StateStore::diverged. Never waits for the disk.
+  identity::NodeView Describe(const raft::Member& self, const raft::NodeStatus& status,
+                              bool state_diverged) const KIWI_EXCLUDES(identity_mu_);
+  Identity identity() const KIWI_EXCLUDES(identity_mu_);
+  // Writes the current identity to disk, encrypted with the current key.
+  Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
+
+  // SetIdentity, RefreshStaged and the methods of staged() wait for the disk, and their calls must
+  // not overlap.
+
+  // Replaces the identity and writes it to disk. The new identity takes effect even if the write
+  // fails.
+  Status SetIdentity(const Identity& identity) KIWI_EXCLUDES(identity_mu_);
+  StagedFile& staged() { return staged_; }
+  // Reads the name of the staged file again and returns it. Describe reports it from now on.
+  Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
+
+  // --- Encryption keys ---
+
+  storage::Keyring& keys() { return *keys_; }
+  std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
+  // Returns the ids of the master keys that the stored data need (DataLabel::keys). Never waits for
+  // the disk.
+  std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
+  // Stores DataLabel::keys durably. Calls must not overlap.
+  Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
+
+  // --- Loss marks ---
+
+  // Returns true if the disk records that this node may have lost log entries, and must not vote.
+  bool loss_marked() const { return loss_marked_.load(std::memory_order_relaxed); }
+  // Sets or clears that record. Requires log_on_disk(). It blocks, and calls must not overlap. A
+  // failure is logged, and leaves loss_marked() unchanged.
+  void PersistLossMark(bool lost);
+  // Writes the run mark if a full disk prevented that in Open. Nothing may be written to the log
+  // until this succeeds. Requires log_on_disk().
+  Status FlushRunMark() KIWI_EXCLUDES(label_mu_);
+  // Records that the whole log is on disk. Call it last, after the Raft node has stopped and synced
+  // its log. Requires log_on_disk().
+  void MarkCleanShutdown();
+
+  // --- Other files ---
+
+  // Checks that the data and log directories still exist. May block.
+  Status CheckFolders() const;
+  // Returns kNoSpace if the disk is too full for the next start to join or bootstrap a cluster. May
+  // block.
+  Status CheckFreeSpace() const;
+  // Saves the bytes of a skipped poison record for a bug report, unless the data are encrypted.
+  // Blocks.
+  void SavePoisonRecord(std::string_view record) const;
+
+ private:
+  // The files that count as damaged if OpenData returns kCorruption. kNone means that the
+  // checkpoint is intact but cannot be loaded. A copy from another node would fail in the same way,
+  // so no repair is tried.
+  enum class Suspect : uint8_t { kLog, kState, kNone };
+
+  DataDir(const DataDirOptions& options, Clock* clock);
+  Status ChooseIdentity(const DataDirOptions& options);
+  Status OpenData(const DataDirOptions& options);
+  Status OpenEmpty(DataDirOptions* options, const Damage* damage);
+  // Returns nullopt unless this error of OpenData means that files are damaged.
+  std::optional<Damage> FindDamage(const DataDirOptions& options, Status error) const;
+  void FindSurvivingCheckpoint(const StateOptions& options);
+  Status ClaimDirectory(const DataDirOptions& options);
+  Status OpenLog(const DataDirOptions& options);
+  Status OpenState(const DataDirOptions& options);
+  Status MarkRun(const DataDirOptions& options);
+  Status Load(const DataDirOptions& options);
+  Status BeginLog(const raft::SnapshotMeta& checkpoint);
+  Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id);
+  Status BeginGeneration();
+
+  Status MarkRepairing(bool repairing);
+  Status ClearLossMarks();
+
+  const std::string dir_;
+  const std::string log_path_;
+  const std::shared_ptr<storage::Keyring> keys_;
+  Clock* const clock_;
+  const raft::NodeId configured_id_;
+  const uint64_t feature_level_;
+  std::unique_ptr<storage::DirectoryLock> lock_;
+  mutable Mutex identity_mu_;  // Guards the next two fields after Open.
+  Identity identity_;
+  std::string staged_name_;
+  StagedFile staged_;
+  raft::Membership first_membership_;  // The first membership of a new log.
+  raft::Membership remembered_;
+  // The description of an uninitialized or damaged disk. Set if an empty engine in memory stands in
+  // for it.
+  std::optional<identity::NodeView> unopened_;
+  // The newest checkpoint that survived damage. It may be in quarantine.
+  struct SurvivingCheckpoint {
+    StateOptions options;
+    std::string name;
+    raft::SnapshotMeta meta;
+    std::string records;
+  };
+  std::optional<SurvivingCheckpoint> surviving_checkpoint_;
+  struct {
+    keyspace::Records records;
+    raft::Term term = 0;  // The position at which the users were read.
+    raft::LogIndex index = 0;
+  } surviving_;
+  bool persistent_ = true;                     // The configured engine uses the disk.
+  std::vector<storage::FolderWatch> folders_;  // The data and log directories.
+  Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is stored.
+  DataLabel label_;
+  mutable Mutex needed_keys_mu_;
+  // A copy of label_.keys.
+  std::vector<storage::KeyId> needed_keys_ KIWI_GUARDED_BY(needed_keys_mu_);
+  LogSummary summary_;  // The scrubber keeps its own copy up to date.
+  Suspect suspect_ = Suspect::kLog;
+  // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
+  std::optional<UncleanShutdownMarker> shutdown_marker_;
+  std::atomic<bool> loss_marked_{false};  // The disk records that this node must not vote.
+  std::atomic<bool> repairing_{false};    // A copy of label_.repairing.
+  std::unique_ptr<raft::DurableLog> log_;
+  raft::InitialState initial_;  // The log's state when it was opened.
+  uint64_t disk_id_ = 0;        // A copy of label_.disk_id.
+  raft::LogIndex loaded_index_ = 0;
+  LoadedState loaded_;  // Last, so that a failed Open closes the state before the log.
+};
+
+}  // namespace kiwi::datadir

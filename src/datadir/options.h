@@ -1,0 +1,69 @@
+// The options with which a node opens its data directory and runs on it.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "config/option.h"
+#include "keyspace/settings.h"
+#include "raft/core/types.h"
+#include "raft/node/node_options.h"
+#include "storage/crypt/keyring.h"
+
+namespace kiwi::raft {
+struct OpenLogOptions;
+}
+namespace kiwi::storage {
+class FaultInjectionFs;
+}
+
+namespace kiwi::datadir {
+
+struct DataPlace;
+struct StateOptions;
+
+struct ScrubOptions {
+  uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
+  int64_t interval_ms = 60'000;         // pause before each pass
+};
+
+struct DataDirOptions {
+  // This node's entry in the membership. A node without data and without a raft port bootstraps a
+  // cluster of its own.
+  raft::Member self;
+  bool cluster_enabled = false;
+  std::string dir = "data";
+  std::string log_dir;  // The default is <dir>/log.
+  // The storage engine of the log and the checkpoints. With "memory", nothing is stored on disk.
+  std::string log_engine = "segments";
+  // The write buffer of the storage backend, if the log engine uses one.
+  size_t log_buffer_bytes = 32 << 20;
+  uint64_t log_cache_bytes = 4 << 20;  // The cache of the newest entries.
+  ScrubOptions scrub;
+  std::shared_ptr<storage::Keyring> keys = storage::Keyring::Plain();
+  int max_open_files = 256;
+  int background_threads = 2;
+  int load_threads = 2;
+  // The id of the machine's current boot. If empty, the engine asks the system.
+  std::string boot_id;
+  storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the engine.
+  std::function<void()> restart_now;              // See SnapshotKeeperOptions::restart_now.
+  keyspace::KeyspaceOptions keyspace;
+  raft::NodeOptions node;
+};
+
+// Returns the configuration options for DataDirOptions, except for `keyspace` and `node`, which
+// define their own.
+config::Rows DataDirRows(DataDirOptions& o);
+config::Rows KeySourceRows(storage::KeySource& o);
+
+// These functions derive the options of the directory's parts.
+raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options);
+StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id);
+DataPlace PlaceOf(const DataDirOptions& options);
+uint64_t ReserveBytesOf(const DataDirOptions& options);
+
+}  // namespace kiwi::datadir
