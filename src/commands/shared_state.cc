@@ -29,9 +29,9 @@ constexpr std::string_view kKeepUsersCommand = "_keep-users";
 constexpr std::string_view kAddUsers = "add";
 // The common prefix of the per-user records (acl::kUserRecords) and of the records about all users.
 constexpr std::string_view kAllUserRecords = "user";
-// A record with this prefix holds the version that created a user. It tells a shard that has missed
-// some versions whether the user was deleted and created again. Users from before version 1 have
-// none.
+// A record with this prefix holds the version in which a user was created. A shard that has missed
+// some versions uses it to detect that a user was deleted and created again. Users that predate
+// version 1 have no such record.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
 
 struct SharedUser {
@@ -64,7 +64,8 @@ struct SharedState {
   bool operator==(const SharedState&) const = default;
 };
 
-// The leading field of kShardRecord. Decoding skips the other fields, as an older build would.
+// The leading field of kShardRecord, which is all that this file needs. Decoding skips the other
+// fields, as an older build would.
 struct ShardRecordHead {
   uint32_t id = 0;
 
@@ -171,8 +172,8 @@ Status KeepUsers(Records& records, Args args) {
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
   KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
-  // Store one version less, so that this shard still accepts the full copy of `newest`, with
-  // functions and settings.
+  // Store the version before `newest`, so that this shard still accepts the full copy with version
+  // `newest`, which also has the functions and settings.
   if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
   return {};
 }

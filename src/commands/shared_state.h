@@ -1,6 +1,10 @@
-// ACL users, function libraries and the replicated settings are the shared state of all shards. The
-// first shard holds it, and each other shard's log holds a copy. cluster/shards/shared/README.md
-// traces a change.
+// The internal writes that change ACL users, function libraries and the replicated settings. In a
+// sharded cluster these three are the shared state, which must be equal on all shards.
+//
+// Only the first shard accepts changes, and it raises the state's version with each one. Every
+// other shard receives the whole state through its own log (kSharedCopyCommand), and ignores a copy
+// that is not newer than its own. So copies may be lost, repeated or reordered without harm.
+// cluster/shards/shared/README.md traces a change.
 #pragma once
 
 #include <cstdint>
@@ -27,12 +31,12 @@ void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status);
 // at least as new.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
-// The record with the version of the shared state, in decimal. The first shard has none until its
-// first change.
+// The record with the version of the shared state, in decimal. The first shard has no such record
+// until the state first changes.
 inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 
-// Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on
-// the first shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller
+// Returns the version of this shard's shared state, which never decreases. It is at least 1 on the
+// first shard. It is 0 on a shard that has no copy yet, and in a cluster without shards. The caller
 // holds a stripe.
 uint64_t SharedVersion(const keyspace::Records& records);
 // Encodes the users, functions and settings as the <state> of kSharedCopyCommand. The caller holds
@@ -41,10 +45,10 @@ std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state);
 
-// `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
+// `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Works like `_config`, but has no effect once any setting was changed. The first leader of a new
-// cluster logs it.
+// Works like `_config`, but has no effect once any setting has been changed. The first leader of a
+// new cluster logs it.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
@@ -52,12 +56,11 @@ std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions&
 
 // Returns true for a well-formed internal write by which a client changes the shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
-// Returns the records of the ACL users and of their version, or nothing if there are none. The
-// caller holds a stripe.
+// Encodes the records that hold the ACL users and their version. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces the records of the users and their version by `encoded`, from EncodeUsers. With `add`,
-// it keeps the users that `encoded` lacks, and never replaces an existing default user by one
-// without a password.
+// Replaces the users and their version with those in `encoded`, a result of EncodeUsers. With
+// `add`, it keeps the users that `encoded` lacks, and never replaces an existing default user with
+// one that needs no password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
 // Returns the command that gives a recovered cluster the users in `encoded`, as InstallEncodedUsers
 // does. The command has no effect on a shard that has a later version.

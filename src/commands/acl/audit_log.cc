@@ -32,12 +32,14 @@ namespace kiwi::acl {
 // full disk never delays the caller. The lines wait in memory, and those that do not fit are
 // counted.
 
-// The priority of an audit line, by who can cause it. Each class may fill a smaller share of the
-// queue than the one before it, so a flood of its lines cannot displace more important ones.
+// The priority of an audit line, which depends on who can cause it. Each class may fill a smaller
+// share of the queue than the one before it, so a flood of its lines cannot displace more important
+// ones.
 enum class AuditClass : uint8_t {
-  kAction,           // A permitted command. May use the whole queue.
-  kAccess,           // A user's login or denial. May use half of the queue.
-  kUnauthenticated,  // Caused without a login. May use a quarter of the queue, at a limited rate.
+  kAction,  // A permitted command. May use the whole queue.
+  kAccess,  // A user's login or denial. May use half of the queue.
+  // Caused by an unauthenticated client. May use a quarter of the queue, at a limited rate.
+  kUnauthenticated,
 };
 
 // Appends lines to the audit log file on a writer thread. Thread-safe.
@@ -46,7 +48,7 @@ class AuditFile {
   // Returns the line that reports `count` lost lines.
   using DescribeLoss = std::function<std::string(std::string_view reason, uint64_t count)>;
 
-  // Fails if the path cannot be opened, unless its disk is full.
+  // Fails if the path cannot be opened for any reason other than a full disk.
   static Result<std::unique_ptr<AuditFile>> Open(const std::string& path, size_t queue_bytes,
                                                  DescribeLoss describe_loss);
   // Waits at most two seconds for the queued lines to be written.
@@ -69,8 +71,8 @@ class AuditFile {
 
 namespace {
 
-// The rate limit for lines caused by clients without a login: a burst of kUnauthenticatedBurst, and
-// then one per interval.
+// The rate limit for lines that unauthenticated clients cause: a burst of kUnauthenticatedBurst,
+// and then one per interval.
 constexpr int64_t kUnauthenticatedBurst = 1000;
 constexpr int64_t kUnauthenticatedIntervalNs = 100'000'000;
 // The interval at which the writer syncs the file and reports losses.
@@ -126,7 +128,7 @@ class AuditFile::Queue {
     changed_.NotifyAll();
   }
 
-  // Returns false if the writer has not ended in time.
+  // Asks the writer to finish and waits for it. Returns false if it has not finished in time.
   bool Stop() KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
     const int64_t now_ns = SystemClock().MonotonicNs();
@@ -243,8 +245,8 @@ namespace {
 using AuditLine = nlohmann::ordered_json;
 
 constexpr size_t kAuditKeysMax = 16;
-// The most bytes of names in one line. Enough for a CONFIG SET of all options, yet a line fits the
-// smallest queue.
+// The maximum total size of the names in one line. It is large enough for a CONFIG SET of all
+// options, and small enough that the line fits into the smallest queue.
 constexpr size_t kAuditNamesBytesMax = 16 << 10;
 constexpr size_t kAuditNameBytesMax = 256;
 
@@ -369,8 +371,8 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   call.error = AuditText(resp::ErrorCode(error));
   call.denied = denied.kind;
   if (once) call.context = "once";
-  // Name the arguments only if the call was valid, because otherwise a password may stand in the
-  // place of a name.
+  // Record the arguments only if the call was valid. In a malformed call, a password may be where a
+  // name is expected.
   if (result == AuditResult::kOk || result == AuditResult::kUnknown)
     AddNamingArgs(inner.command, inner.args, &call);
   if (!options_.keys || anonymous) return call;

@@ -26,7 +26,7 @@ struct AuditStats {
   uint64_t queued_bytes = 0;
   uint64_t write_errors = 0;
   uint64_t lost_by_overflow = 0;  // Lines that did not fit into the queue.
-  uint64_t lost_by_rate = 0;      // Lines of clients without a login that exceeded the rate limit.
+  uint64_t lost_by_rate = 0;      // Lines of unauthenticated clients that exceeded the rate limit.
 };
 
 struct AuditOptions {
@@ -48,7 +48,7 @@ struct AuditClient {
   bool sentinel_port = false;
 };
 
-// kNone is the implicit login as the default user.
+// How a client has logged in. kNone is the implicit login as the default user.
 enum class LoginMethod : uint8_t { kNone, kPassword, kCertificate };
 
 enum class AuditResult : uint8_t {
@@ -59,7 +59,7 @@ enum class AuditResult : uint8_t {
   kUnknown,  // The write may or may not take effect.
 };
 
-// The recorded facts of one call, bounded in size. The texts are escaped.
+// What the audit log records about one call. Its size is bounded, and its strings are escaped.
 struct AuditCall {
   const commands::Command* command = nullptr;
   AuditResult result = AuditResult::kOk;
@@ -75,7 +75,7 @@ struct AuditCall {
   uint64_t count = 1;        // The number of calls that the line stands for.
 };
 
-// The class is thread-safe between Open and Close. Only Open and Close wait for the disk.
+// Thread-safe between Open and Close, which are the only methods that wait for the disk.
 class AuditLog {
  public:
   // The clock must outlive the object.
@@ -108,8 +108,8 @@ class AuditLog {
   void AddRevocation(const AuditClient& client);
   // Records that this leader has admitted the node at `address` to the cluster as `member`.
   void AddAdmission(uint64_t member, std::string_view address);
-  // Records a recovery request: one that reads, replaces or bars access to this node's data,
-  // authorized by the raft secret.
+  // Records a recovery request, which is authorized by the Raft secret. Such a request may read or
+  // replace this node's data, or fence its disk.
   void AddRecovery(std::string_view request);
   // Records that this node has skipped a poison record.
   void AddPoisonSkip(std::string_view position, std::string_view command);

@@ -77,8 +77,8 @@ void GetUser(Context& ctx) {
   }
 }
 
-// Executes `write` and passes its reply on. Closes the connection after the reply if its own user
-// was deleted. Returns true if the write has succeeded.
+// Executes `write` and passes its reply on to the client. If the write deletes the client's own
+// user, closes the connection after the reply. Returns true if the write succeeded.
 bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Exemption exemption(&users, ctx.session->id());

@@ -43,9 +43,9 @@ std::string Unquoted(std::string_view rule) {
   return quoted ? words.front() : std::string(rule);
 }
 
-// Applies the rules of one aclfile line to `user`, and returns the errors. Reports every unknown
-// command or category. It reports only the first other error, and omits its rule, which may hold a
-// password.
+// Applies the rules of one aclfile line to `user`, and returns the errors. Every unknown command or
+// category is reported. Among the other errors only the first is reported, and without its rule,
+// which may contain a password.
 std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
                       const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> rules;

@@ -1,4 +1,4 @@
-// The ACL users in a node's files: its aclfile, its `user` lines and its requirepass.
+// The ACL users in a node's configuration: its aclfile, its `user` lines and its requirepass.
 #pragma once
 
 #include <atomic>
@@ -26,7 +26,7 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
 std::string FormatAclFile(const std::vector<AclUserRef>& users);
 
 // Parses "<name> <rule> …" and adds the user to the table, replacing one of the same name. Returns
-// kInvalidArgument for a wrong rule. The message names the rule, but never a password.
+// kInvalidArgument for an invalid rule. The message names the rule, but never a password.
 Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
                          AclUserTable* users);
 // Returns a definition that AddConfiguredUser parses back into this user. It is safe as an INI
@@ -40,14 +40,14 @@ struct UserOptions {
   AclRuleContext context;
   size_t log_entries_max = 0;
 
-  // Returns true if the options are meant to name all users, and do not just set a password.
+  // Returns true if the options are meant to list all users, rather than just set a password.
   bool lists_users() const { return !file.empty() || !lines.empty(); }
 };
 
 config::Rows UserRows(UserOptions& o);
 std::optional<config::Conflict> FindConflict(const UserOptions& options);
 
-// Returns the users that the configuration names, or kConfig if a definition is wrong.
+// Returns the users that the configuration defines, or kConfig if a definition is invalid.
 Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
 // Compares the users in this node's configuration with the cluster's replicated users, which take
@@ -60,15 +60,15 @@ class ConfiguredUsers {
   // `users` and `config` must outlive the object. `table` comes from ReadConfiguredUsers.
   ConfiguredUsers(AclUsers* users, const config::Config* config, AclUserTable table);
 
-  // Returns the users that the configuration named at the start.
+  // Returns the users that the configuration defined at startup.
   const AclUserTable& table() const { return table_; }
   void SetOptions(const UserOptions& options);
 
   // Makes logins use the configured default user, if there is one, while the cluster's default user
   // needs no password.
   void HoldDefault();
-  // Returns true if the configuration sets a password and the cluster has none. ReleaseIfReplicated
-  // uses the result.
+  // Returns true if the configuration sets a password and the cluster has none. Also remembers the
+  // result for ReleaseIfReplicated.
   bool DetectLocalPassword();
   // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password.
   // Call it periodically.
@@ -77,14 +77,14 @@ class ConfiguredUsers {
   // Logs a warning for each configured user that differs from the cluster's. The caller must hold a
   // stripe, unless no client is served yet.
   void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
-  // Returns those users from ReportDifferences that still differ. A later ACL SETUSER never adds a
-  // user to the list.
+  // Returns the names of the users that ReportDifferences has warned about and that still differ. A
+  // later ACL SETUSER never adds a user to the list.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
   // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is
   // still not in force.
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
-  // For ACL LOAD and ACL SAVE. Error messages are meant for the client.
+  // Read and write the aclfile, for ACL LOAD and ACL SAVE. Error messages are meant for the client.
   Result<AclUserTable> ReadFile() const;
   Status SaveFile();
   // Returns the `user` lines for CONFIG REWRITE.
@@ -95,8 +95,8 @@ class ConfiguredUsers {
   std::vector<std::string> MakePasswordCommand() const;
 
  private:
-  // Describes how the cluster's user `name` differs from the configured one. Returns an empty text
-  // if they are equal.
+  // Describes how the cluster's user `name` differs from the configured one. Returns an empty
+  // string if they are equal.
   std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
   bool IgnoresPassword() const KIWI_REQUIRES(mu_);
 

@@ -40,7 +40,7 @@ struct Denied {
 
 // Returns the reason as ACL LOG and the audit log name it, such as "key".
 std::string_view DeniedReason(DeniedKind kind);
-// Returns the text of the error without its code. It names no key and no channel.
+// Returns the text of the error without its code. The text never names a key or a channel.
 std::string DeniedText(const Denied& denied, std::string_view user);
 
 // The errors of AclPermissions::CheckOptions end with this text.
@@ -98,7 +98,7 @@ class AclPermissions {
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, int64_t db, KeyCache& keys, int* position);
 
-  // Returns true if one selector allows both the command and reading every key.
+  // Returns true if a single selector allows both the command and reading every key.
   bool AllowsReadingAllKeys(const commands::Command& command, commands::Args args,
                             int64_t db) const;
 
@@ -123,13 +123,13 @@ struct AclLogEntry {
   int64_t created_unix_ms = 0;
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class AclLog {
  public:
   void Add(AclLogEntry entry) KIWI_EXCLUDES(mu_);
   std::vector<AclLogEntry> Newest(size_t count_max) const KIWI_EXCLUDES(mu_);
   void Reset() KIWI_EXCLUDES(mu_);
-  // Returns the number of refusals since the start. Reset does not change it.
+  // Returns the number of denials since startup. Reset does not clear it.
   uint64_t Total(DeniedKind kind) const KIWI_EXCLUDES(mu_);
   void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
   void SetMaxLength(size_t length) KIWI_EXCLUDES(mu_);  // Takes effect with the next entry.

@@ -21,7 +21,8 @@ namespace kiwi::acl {
 namespace {
 
 // Commands and categories that only other servers or earlier versions of Kiwi have. Rules may name
-// them, so that their ACL files load. A name that ends with a dot or a bar is a prefix.
+// them, so that ACL files from those servers still load. A name that ends with "." or "|" is a
+// prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
     "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk", "_ft.",
@@ -38,8 +39,8 @@ constexpr std::string_view kForeignNames[] = {
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
     "trimslots"};
 
-// Returns true if `name` is in kForeignNames, in any case. `name` is a rule without its sign, such
-// as "@json".
+// Returns true if `name` is in kForeignNames, ignoring case. `name` is a rule without its sign,
+// such as "@json".
 bool IsForeignName(std::string_view name) {
   const std::string lower = AsciiLower(name);
   return std::ranges::any_of(kForeignNames, [&](std::string_view foreign) {
@@ -85,7 +86,7 @@ AclError CheckName(std::string_view rule) {
   return CheckCommandName(rule.substr(1), rule.front() == '+');
 }
 
-// Returns true if a rule for `later` covers all commands that a rule for `earlier` does.
+// Returns true if a rule for `later` covers every command that a rule for `earlier` covers.
 bool Covers(std::string_view later, std::string_view earlier) {
   return earlier.starts_with(later) &&
          (earlier.size() == later.size() || earlier[later.size()] == '|');

@@ -49,7 +49,7 @@ struct AclSelectorRules {
 struct AclUserRules {
   bool on = false;
   bool nopass = false;
-  // Only displayed: RESTORE always validates its payload.
+  // Shown by ACL LIST, but has no effect: RESTORE always validates its payload.
   bool skips_sanitize = false;
   std::vector<std::string> passwords;           // SHA-256 hashes, in 64 hexadecimal digits.
   std::vector<AclSelectorRules> selectors{{}};  // The first is the root selector.
@@ -75,7 +75,7 @@ enum class AclError : uint8_t {
 std::string_view AclErrorText(AclError error);
 
 struct AclRuleContext {
-  // The option acl-pubsub-default: new users, new selectors and `reset` allow all channels.
+  // True if new users, new selectors and `reset` allow all channels (acl-pubsub-default).
   bool all_channels = false;
   // Whether to reject command names that this node's table lacks. The applier turns this off,
   // because the node that proposed the rule may run another version.
@@ -95,15 +95,15 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
 const std::string_view* JoinSelectors(const std::vector<std::string_view>& words,
                                       std::vector<std::string>* rules);
 
-// Returns the rule with any password replaced by its hash, so that it can be logged.
+// Returns the rule with any password replaced by its hash, so that it can go into the Raft log.
 std::string WithoutPassword(std::string_view rule);
 std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexadecimal digits.
 
 // Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
-// Returns the present name of a command that a rule names. A rule written for version 0.9 thus
-// keeps allowing or denying a command that has been renamed since.
+// Returns the current name of a command that a rule names, so that a rule written for version 0.9
+// still allows or denies a command that has since been renamed.
 std::string_view CurrentCommandName(std::string_view name);
 
 // Converts between a user and the value of its record (docs/formats.md).
@@ -124,8 +124,8 @@ std::vector<std::string> CommandRules(const AclSelectorRules& selector);
 // Returns "alldbs", "resetdbs", or a rule such as "db=0,1".
 std::string DatabaseRule(const AclSelectorRules& selector);
 
-// Returns the word in double quotes, as SplitArgs reads it. Escapes replace all blanks, quotes,
-// parentheses and semicolons, so that no reader of a file takes them for syntax.
+// Returns the word in double quotes, in the form that SplitArgs reads. Whitespace, quotes,
+// parentheses and semicolons are escaped, so that no file parser mistakes them for syntax.
 std::string QuoteRule(std::string_view word);
 // Returns true if SplitArgs would change or split the word.
 bool NeedsQuotes(std::string_view word);

@@ -93,7 +93,7 @@ void AclUsers::Follow(keyspace::Records* records) {
   OnRecordsReplaced();
 }
 
-// --- look-ups ---
+// --- lookups ---
 
 AclUserRef AclUsers::Find(std::string_view name) const {
   MutexLock lock(mu_);
@@ -104,8 +104,8 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   const AclUser& user = *it->second;
   if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
   AclUserRules held = *held_default_;
-  // Once the cluster has a record of this user, take the permissions from it. Only the login stays
-  // local.
+  // Once the cluster has a record of this user, take the permissions from it. Only the password and
+  // the on/off state still come from the configuration.
   if (user.digest != 0) held.selectors = user.rules.selectors;
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
@@ -218,8 +218,8 @@ void AclUsers::OnRecordsReplaced() {
   {
     MutexLock lock(mu_);
     const Map old = users_;
-    // A snapshot does not tell which users were deleted and created again. So if the deletion count
-    // has changed, treat all users but the default one as new.
+    // A snapshot does not show which users were deleted and created again. So if the deletion count
+    // has changed, treat all users except the default one as new.
     const keyspace::Records::Text text = records_->Find(kDeletedUsersRecord);
     const std::string deletions = text == nullptr ? std::string() : *text;
     if (std::exchange(deletions_, deletions) != deletions) {
@@ -251,7 +251,7 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// Builds a user from its record `text`. That is null only for a default user without a record, who
+// Builds a user from its record. `text` is null only for a default user that has no record, and so
 // needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);

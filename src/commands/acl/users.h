@@ -48,9 +48,9 @@ struct AclUser {
   const AclPermissions permissions;
 
   bool open() const { return rules.on && rules.nopass; }
-  // Returns true if the user is on and takes the password with this hash (HashPassword).
+  // Returns true if the user is enabled and accepts the password with this hash (HashPassword).
   bool Accepts(std::string_view password_hash) const;
-  // Returns the rules as text, such as "on nopass ~* &* +@all". In the saved form, blanks occur
+  // Returns the rules as text, such as "on nopass ~* &* +@all". In the saved form, spaces occur
   // only between rules.
   std::string Describe(AclForm form = AclForm::kShown) const;
 };
@@ -62,7 +62,7 @@ AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name
 // Returns a hash of the user's record, which is equal on all nodes, or 0 if there is no record.
 uint64_t UserDigest(const keyspace::Records& records, std::string_view name);
 
-// The class is thread-safe.
+// The compiled users of this node, kept in step with their records. Thread-safe.
 class AclUsers final : public keyspace::RecordListener {
  public:
   AclUsers();
@@ -81,7 +81,7 @@ class AclUsers final : public keyspace::RecordListener {
   // as user-priorities.
   void Touch() { version_.fetch_add(1); }
 
-  // Returns null if there is none.
+  // Returns null if there is no such user.
   AclUserRef Find(std::string_view name) const KIWI_EXCLUDES(mu_);
   AclUserRef Default() const { return Find(kDefaultUser); }
   std::vector<AclUserRef> All() const KIWI_EXCLUDES(mu_);  // Sorted by name.
@@ -92,9 +92,9 @@ class AclUsers final : public keyspace::RecordListener {
 
   // Returns true if the replicated default user is enabled and needs no password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Makes logins of the default user follow `rules` while its replicated record has no password,
-  // until ReleaseDefault. This way a node whose configuration sets a password never admits clients
-  // without it.
+  // Makes logins of the default user follow `rules` for as long as its replicated record has no
+  // password, or until ReleaseDefault. This ensures that a node whose configuration sets a password
+  // never admits clients without it.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);
 
@@ -102,7 +102,7 @@ class AclUsers final : public keyspace::RecordListener {
   // has just started may have applied only part of its log, so its own users may be outdated. Call
   // this before the node starts.
   void Presume(const keyspace::Records& newest) KIWI_EXCLUDES(mu_);
-  // Notes that the node has applied everything that was acknowledged before its start.
+  // Notes that the node has applied every write that was acknowledged before it started.
   void NoteCaughtUp() KIWI_EXCLUDES(mu_);
   bool caught_up() const { return caught_up_.load(std::memory_order_acquire); }
 
@@ -111,8 +111,8 @@ class AclUsers final : public keyspace::RecordListener {
   AclRuleContext rule_context() const { return {.all_channels = all_channels_}; }
   AclLog& log() { return log_; }
 
-  // While this object lives, the client's connection is not closed when its user is deleted. So a
-  // client that deletes its own user still gets the reply.
+  // While this object exists, the client's connection is not closed when its user is deleted. This
+  // lets a client that deletes its own user still receive the reply.
   class Exemption {
    public:
     Exemption(AclUsers* users, uint64_t client_id);
@@ -191,7 +191,7 @@ std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTa
 bool UsersAreSettled(const keyspace::Records& records);
 // Returns true if the last applied configuration named this user.
 bool CameFromFile(const keyspace::Records& records, std::string_view name);
-// Returns true if kFileUsersCommand would change nothing.
+// Returns true if kFileUsersCommand with these users would change nothing.
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users);
 
 }  // namespace kiwi::acl

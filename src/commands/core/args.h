@@ -81,13 +81,14 @@ class ArgParser {
   ArgParser(Args args, size_t first) : args_(args), at_(std::min(first, args.size())) {}
 
   bool done() const { return at_ == args_.size(); }
-  // Returns true if arguments are left and there was no error.
+  // Returns true while arguments remain and no error has occurred.
   bool More() const { return ok() && !done(); }
   size_t position() const { return at_; }
   Args rest() const { return args_.subspan(at_); }
   std::string_view Peek() const { return done() ? std::string_view() : args_[at_]; }
 
-  // --- options: each consumes a keyword only if it is next and `values` arguments follow it ---
+  // --- options: these consume a keyword if it is next and at least `values` arguments follow it
+  // ---
 
   bool Eat(std::string_view word, size_t values = 0) {
     if (rest().size() <= values || !EqualsIgnoreCase(args_[at_], word)) return false;
@@ -121,7 +122,7 @@ class ArgParser {
     return done() ? std::string_view() : args_[at_++];
   }
   // Consumes and returns the next `count` arguments. If fewer are left, fails with `error` and
-  // returns none.
+  // returns an empty span.
   Args Take(uint64_t count, std::string_view error = kSyntaxError);
   template <typename T, size_t kCount>
   T Choose(const Keyword<T> (&keywords)[kCount], std::string_view error = kSyntaxError) {
@@ -144,14 +145,14 @@ class ArgParser {
   void Require(bool condition, std::string_view error = kSyntaxError) {
     if (!condition) Fail(error);
   }
-  // Fails, and skips the next argument.
+  // Records `error` and skips the next argument, for an option that the command does not know.
   void Reject(std::string_view error = kSyntaxError) {
     Fail(error);
     Next();
   }
   bool ok() const { return error_.empty(); }
   const std::string& error() const { return error_; }
-  // Returns ok(), and replies with the error if there is one.
+  // Replies with the recorded error and returns false, or returns true if there is none.
   [[nodiscard]] bool Check(Context& ctx) const {
     if (!ok()) ctx.reply.Error(error_);
     return ok();
@@ -175,8 +176,8 @@ bool DbArg(Context& ctx, std::string_view text, int* index);
 // alike.
 bool IsFlushMode(Args args, size_t at);
 
-// Looks up the key and notes the access. Sets *object to null if the key is missing, and fails if
-// it holds another type.
+// Looks up the key, which counts as an access for eviction. Sets *object to null if the key is
+// missing. Fails with WRONGTYPE if the key holds another type.
 bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
                 const keyspace::Object** object);
 
@@ -185,8 +186,8 @@ bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
 void ReplyArityError(Context& ctx, std::string_view name);
 
 struct ExpireUnit {
-  bool seconds = false;   // Otherwise milliseconds.
-  bool relative = false;  // Otherwise Unix time.
+  bool seconds = false;   // False for milliseconds.
+  bool relative = false;  // False for an absolute Unix time.
 
   bool operator==(const ExpireUnit&) const = default;
 };
@@ -212,12 +213,12 @@ class ReplyBound {
   void TakeBack();
 
  private:
-  size_t Bytes() const;  // Written or deferred.
+  size_t Bytes() const;  // Includes the bytes of deferred parts.
 
   resp::ReplyWriter& reply_;
   DeferredReply* const deferred_;
   const size_t begin_;
-  const size_t parts_;  // Deferred parts that precede this reply.
+  const size_t parts_;  // The number of deferred parts that precede this reply.
   const size_t before_;
 };
 

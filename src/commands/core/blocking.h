@@ -1,6 +1,6 @@
 // Describes how a command such as BLPOP waits. The handler itself never waits: if it finds nothing,
 // it replies with null, as it does inside MULTI. The request path does the waiting
-// (request/blocking).
+// (request/blocking.h), and uses the callbacks below to decide when to run the handler again.
 #pragma once
 
 #include <cstddef>
@@ -15,8 +15,8 @@
 
 namespace kiwi::commands {
 
-// The largest timeout. Valkey refuses one that overflows when added to the Unix time. Writes must
-// not read the wall clock, so 2^41 ms stands in for that time.
+// The largest timeout. Valkey refuses a timeout that overflows when added to the current Unix time.
+// Writes must not read the wall clock, so Kiwi assumes a Unix time of 2^41 ms for this check.
 inline constexpr int64_t kTimeoutMsMax = INT64_MAX - (int64_t{1} << 41);
 inline constexpr std::string_view kTimeoutOutOfRange = "ERR timeout is out of range";
 
@@ -45,8 +45,9 @@ struct Blocking {
   // Returns the arguments for retrying the call, such as XREAD's with "$" replaced by an id. If
   // null, retries use the original arguments.
   std::vector<std::string> (*resolve)(Args args, const keyspace::Db& db) = nullptr;
-  // For a call that can become ready by the passing of time alone: returns the milliseconds after
-  // which to check it again, or 0 for never. May be null. The caller holds the stripes.
+  // For a call that can become ready merely because time passes (XREADGROUP CLAIM): returns the
+  // milliseconds after which to check it again, or 0 for never. May be null. The caller holds the
+  // stripes.
   int64_t (*recheck_ms)(Args args, const keyspace::Db& db) = nullptr;
   bool first_key_only = false;
   bool needs_key = false;  // The waiting call fails if its key is deleted.

@@ -90,7 +90,7 @@ class NamedValues {
  public:
   NamedValues(const Command& command, Args args, const Db& db) {
     std::vector<KeyUse> uses;
-    if (!FindKeyUses(command, args, &uses)) return;  // No stripe is held for such a call.
+    if (!FindKeyUses(command, args, &uses)) return;  // Malformed calls hold no stripe.
     for (const KeyUse& use : uses) {
       const std::string_view key = args[static_cast<size_t>(use.position)];
       if ((use.flags & kKeyAccess) == 0 && command.Is(kWrite) && !stores_) {
@@ -133,10 +133,10 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
   return CostFunctionOf(command) == MeteredCost ? Cost() : CostOfRepeatedKeys(command, args, db);
 }
 
-// Charges a call's two estimates to `budget`, after `adjust` has had the chance to lower each.
-// Returns false if the call must be refused. CommandSpec::excess must fit, but CommandSpec::cost
-// may overdraw. Computing the latter may visit whole values, so a budget that is already overdrawn
-// refuses the call first.
+// Charges a call's two estimates to `budget`, passing each through `adjust`, which may lower it.
+// Returns false if the call must be refused. CommandSpec::excess must fit the budget, whereas
+// CommandSpec::cost may overdraw it. Computing `cost` may visit whole values, so a budget that is
+// already overdrawn refuses the call before that.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -193,7 +193,7 @@ Cost CostOfKeys(const Command& command, Args args, const Db& db) {
   return values.Storing(all);
 }
 
-// Each member of the smallest source is looked up in all others.
+// Assumes that each member of the smallest source is looked up in all other sources.
 Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   if (values.sources().empty()) return {};
@@ -202,8 +202,8 @@ Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   return values.Storing(cost);
 }
 
-// Assumes, like the handlers, the faster of two methods for each later source: reading it whole, or
-// looking up the first source's members in it.
+// For each source after the first, assumes the faster of two methods, as the handlers do: reading
+// the whole source, or looking up the first source's members in it.
 Cost CostOfDifference(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   const std::span<const Object* const> sources = values.sources();

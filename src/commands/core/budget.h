@@ -1,11 +1,16 @@
 // Bounds the work and the memory growth of one unit: a command, a transaction or a script call.
-// Every node applies a unit, and applies it again after a restart, so a runaway unit would destroy
-// the cluster (docs/decisions/047-bounded-apply.md).
+// Every node applies each unit, and applies it again after a restart, so a runaway unit would take
+// down the whole cluster (docs/decisions/047-bounded-apply.md).
 //
-// All nodes must refuse the same call. So a Cost is computed only from arguments, element counts
+// A unit starts with a Budget from apply-work-limit and apply-growth-limit. Before a handler runs,
+// Afford charges the estimates from the command's row (CommandSpec::cost and excess), and refuses
+// the call if the budget does not allow it. A handler that learns its cost only as it runs calls
+// Spend. That may overdraw the budget, in which case the unit's next expensive command is refused.
+//
+// All nodes must refuse the same calls. So a Cost is computed only from arguments, element counts
 // and value lengths, never from time, allocated memory, or the reply that one node writes for its
-// client. The Growth functions at the end are different: they estimate allocated memory for
-// maxmemory, on one node, before a write enters the log.
+// client. The functions for CommandSpec::growth at the end are different: they estimate allocated
+// memory for maxmemory, on one node, before a write enters the log.
 #pragma once
 
 #include <cstddef>
@@ -35,14 +40,14 @@ constexpr int64_t ElementGrowth(size_t bytes) {
 
 struct Cost {
   int64_t work = 0;              // In units of about 5 ns, the time of a Lua instruction.
-  int64_t growth = 0;            // Bytes of values, kept or temporary.
+  int64_t growth = 0;            // Bytes of values, whether stored or temporary.
   std::string_view target = {};  // The key that the call replaces or extends.
 };
 
 // The work and memory growth that a command, transaction or script may still use. Not thread-safe.
 class Budget {
  public:
-  // Starts with the limits of the keyspace's settings.
+  // Starts with the keyspace's apply-work-limit and apply-growth-limit.
   explicit Budget(const keyspace::Keyspace& keyspace);
 
   int64_t work_left() const { return work_left_; }
@@ -51,12 +56,12 @@ class Budget {
   void set_work_left(int64_t work) { work_left_ = work; }
   void Exhaust() { work_left_ = -1; }
 
-  // Takes the cost, even if that overdraws the budget.
+  // Subtracts the cost, even if that overdraws the budget.
   void Spend(const Cost& cost) {
     work_left_ -= cost.work;
     growth_left_ -= cost.growth;
   }
-  // Takes the cost if it fits. Otherwise exhausts the budget and returns false.
+  // Subtracts the cost if the budget covers it. Otherwise exhausts the budget and returns false.
   [[nodiscard]] bool Take(const Cost& cost);
   // Raises negative balances to 0, and then adds `allowance`.
   void Grant(const Cost& allowance);
@@ -91,14 +96,14 @@ void RefuseOverBudget(Context& ctx);
 // Returns a cost of zero. For commands whose work is bounded by their arguments, by the data that
 // they remove, or (reads only) by their reply.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
-// For commands whose handler calls Spend itself. Unlike with NoCost, the call is refused if the
-// budget is already overdrawn.
+// Marks a command whose handler calls Spend itself. Unlike NoCost, this makes Afford refuse the
+// call if the budget is already overdrawn.
 Cost MeteredCost(const Command& command, Args args, const keyspace::Db& db);
-// For a call that reads all its keys completely, and may store all that it has read.
+// Estimates the cost of a call that reads all its keys completely, and may store all that it reads.
 Cost CostOfKeys(const Command& command, Args args, const keyspace::Db& db);
 Cost CostOfIntersection(const Command& command, Args args, const keyspace::Db& db);
 Cost CostOfDifference(const Command& command, Args args, const keyspace::Db& db);
-// For a call that empties or swaps databases.
+// Estimates the cost of a call that empties or swaps databases.
 Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 
 // --- for CommandSpec::excess ---
@@ -118,7 +123,7 @@ inline bool IsAlwaysAffordable(const Command& command) {
   if (spec.cost != nullptr) return spec.cost == NoCost;
   return command.Is(kFast | kCheap | kInternal) || !command.Is(kWrite | kReadOnly);
 }
-// Takes the estimated cost of a call from `budget`, which is null for a command that runs alone.
+// Charges the estimated cost of a call to `budget`, which is null outside transactions and scripts.
 // Returns false if the call must be refused. The caller holds the command's stripes.
 [[nodiscard]] bool Afford(const Command& command, Args args, const keyspace::Db& db,
                           Budget* budget);
@@ -126,8 +131,8 @@ inline bool IsAlwaysAffordable(const Command& command) {
 // Returns the growth of a write that stores its arguments.
 int64_t GrowthOfStoredArgs(const Command& command, Args args, const keyspace::Db& db);
 
-// Predicts from the present keys whether a transaction fits its budget, so that it can be refused
-// as a whole. The caller holds the transaction's stripes.
+// Predicts from the current values of its keys whether a transaction fits its budget, so that it
+// can be refused as a whole before it changes anything. The caller holds the transaction's stripes.
 class TransactionEstimate {
  public:
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
@@ -146,16 +151,15 @@ class TransactionEstimate {
 
 // --- for CommandSpec::growth ---
 
-// Returns the most memory that an allocation of `bytes` takes. The allocator rounds up by as much
-// as a quarter.
+// Returns an upper bound for the memory that an allocation of `bytes` takes. The allocator rounds
+// sizes up by as much as a quarter.
 constexpr uint64_t Allocated(uint64_t bytes) { return bytes + bytes / 4; }
 
 // Returns the growth of a write after which the string at args[1] has at least `end` bytes.
 uint64_t GrowthOfStringTo(uint64_t end, Args args, const keyspace::Db* db);
 
 // --- for writes that pad the string at args[1] with zeros, such as SETRANGE ---
-//
-// kEnd returns the least length of the string after the call, or 0 if the call changes nothing.
+// kEnd returns the minimum length of the string after the call, or 0 if the call changes nothing.
 
 template <uint64_t (*kEnd)(Args)>
 uint64_t GrowthOfExtension(Args args, const keyspace::Db* db) {

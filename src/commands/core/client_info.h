@@ -10,8 +10,8 @@
 
 namespace kiwi::commands {
 
-// The types that CLIENT LIST and CLIENT KILL accept. Peers use links of their own, so no connection
-// is a kMaster.
+// The types that CLIENT LIST and CLIENT KILL accept. Traffic between nodes does not use client
+// connections, so no connection is ever a kMaster.
 enum class ClientType : uint8_t { kNormal, kPubsub, kMaster, kReplica };
 
 enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
@@ -19,8 +19,8 @@ enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
 // Returns "high", "normal" or "low".
 std::string_view ClientPriorityName(ClientPriority priority);
 
-// Selects which acknowledged writes a read must see (docs/decisions/017): all (kLinearizable),
-// those older than max_staleness_ms (kBounded), or none (kAny).
+// Selects which acknowledged writes a read must see (docs/decisions/017): all of them
+// (kLinearizable), those older than max_staleness_ms (kBounded), or none (kAny).
 enum class ReadLevel : uint8_t { kLinearizable, kBounded, kAny };
 
 struct ReadConsistency {
@@ -41,7 +41,7 @@ bool ValidClientName(std::string_view name);
 // A snapshot of one connection. See https://redis.io/commands/client-list
 struct ClientInfo {
   uint64_t id = 0;
-  std::string address;  // "127.0.0.1:50312", "/path:0" for a unix socket
+  std::string address;  // "127.0.0.1:50312", or "/path:0" for a Unix socket.
   std::string local_address;
   int fd = -1;
   std::string name;
@@ -84,7 +84,7 @@ struct ClientInfo {
   bool monitor = false;
   bool synchronized = false;  // The replica has finished its initial sync.
   uint64_t acknowledged = 0;  // The stream offset that a replica has acknowledged.
-  bool tracking = false;      // CLIENT TRACKING
+  bool tracking = false;      // Set by CLIENT TRACKING ON.
   bool tracks_prefixes = false;
   bool redirect_broken = false;
   int64_t tracking_redirect = -1;  // -1 if tracking is off.

@@ -1,5 +1,5 @@
-// The rules that cluster-enabled adds to commands. They hold for plain commands, in transactions
-// and in scripts.
+// The restrictions that cluster-enabled puts on commands. They also apply inside transactions and
+// scripts.
 #pragma once
 
 #include <string_view>
@@ -10,11 +10,11 @@ namespace kiwi::commands {
 
 inline constexpr int kNoSlot = -1;
 
-// Merges the hash slots of the call's keys into *slot, which starts as kNoSlot. Returns false if
-// the keys and *slot do not all name the same slot.
+// Checks that all keys of the call hash to *slot, and returns false if they do not. If *slot is
+// kNoSlot, the first key sets it, so one variable can track the slot of several calls.
 bool MergeSlots(const Command& command, Args args, int* slot);
 
-// The reply to a command whose slot is being handed over and that cannot wait any longer.
+// The reply to a command that can no longer wait for its slot to finish moving to another shard.
 inline constexpr std::string_view kSlotMovingError =
     "TRYAGAIN A hash slot is being moved between shards";
 
@@ -24,7 +24,7 @@ inline bool ChangesAllSlots(const Command& command) {
          command.spec->group == Group::kServer && (command.spec->categories & kCatKeyspace) != 0;
 }
 
-// Returns true if this shard serves the slots of all keys of the call. The caller holds a stripe.
+// Returns true if this shard serves the slots of all the call's keys. The caller holds a stripe.
 bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
 
 // Returns the error for a call that cluster mode forbids, or an empty string. Forbidden calls use a

@@ -14,14 +14,15 @@ struct ClusterNode {
   std::string host;   // The address for clients. Empty until the node has announced it.
   int port = 0;       // 0 until the node has announced it.
   int tls_port = 0;   // 0 without TLS. Equal to `port` if the node has no plain port.
-  int bus_port = 0;   // The raft.port.
+  int bus_port = 0;   // The member's raft.port.
   bool leader = false;
-  bool linked = true;    // The local node is connected to this member.
-  bool failed = false;   // The node has been silent for too long.
-  int64_t heard_ms = 0;  // Unix time of its last message, or 0 for this node or if there was none.
-  int64_t lag_s = 0;     // The time since heard_ms.
-  bool loading = false;  // Receiving a snapshot, or without data. Known only to the leader.
-  uint64_t offset = 0;   // Position in the log. A follower knows only its own.
+  bool linked = true;   // The local node is connected to this member.
+  bool failed = false;  // The node has been silent for too long.
+  // The Unix time of the member's last message. 0 for the local node, or if none has arrived.
+  int64_t heard_ms = 0;
+  int64_t lag_s = 0;            // The time since heard_ms.
+  bool loading = false;         // Receiving a snapshot, or without data. Known only to the leader.
+  uint64_t offset = 0;          // Position in the log. A follower knows only its own.
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
   uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
 
@@ -52,7 +53,7 @@ struct ClusterState {
     }
     return nullptr;
   }
-  // Returns a copy for a client. If the client uses TLS, each `port` is the node's TLS port.
+  // Returns the state as a client sees it. For a TLS client, each `port` is the node's TLS port.
   ClusterState For(bool tls) const {
     ClusterState seen = *this;
     for (ClusterNode& node : seen.nodes) {

@@ -51,19 +51,20 @@ enum Flag : uint32_t {
   // with kWrite added.
   kLogged = 1u << 22,
   // Runs a script: first as a read, and again through the log if the script tries to write
-  // (script_call.h).
+  // (scripting/script_call.h).
   kScript = 1u << 23,
   kAllStripes = 1u << 24,
-  kTransaction = 1u << 25,  // The session runs it: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
-  kInternal = 1u << 26,     // Proposed by the server itself, and unknown to clients.
+  // The session runs the command itself: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+  kTransaction = 1u << 25,
+  kInternal = 1u << 26,  // Proposed by the server itself, and unknown to clients.
   // Writes only if an option names a second key (SORT STORE), and otherwise runs as a read.
   kWritesIfStored = 1u << 27,
   // Cheap enough for a net loop although Redis does not flag it as fast, such as SET.
   kCheap = 1u << 28,
   // Reads the keyspace at a linearizable point, although Redis does not flag it as a read.
   kReadsKeyspace = 1u << 30,
-  kAwaitsReplicas = 1u << 29,   // Waits for other nodes without a thread: WAIT, WAITAOF.
-  kWhileSubscribed = 1u << 31,  // Allowed to a RESP2 client that has subscriptions.
+  kAwaitsReplicas = 1u << 29,   // Waits for other nodes without blocking a thread: WAIT, WAITAOF.
+  kWhileSubscribed = 1u << 31,  // Allowed for a RESP2 client that has subscriptions.
 };
 
 enum class Group : uint8_t {
@@ -168,7 +169,7 @@ struct ScriptRun;     // commands/scripting/script_call.h
 // Everything that a handler may use. Lives for one call.
 struct Context {
   Args args;
-  keyspace::Db& db;  // The selected database, at the command's time.
+  keyspace::Db& db;  // The selected database, as of the command's timestamp.
   keyspace::Keyspace& keyspace;
   resp::ReplyWriter& reply;           // Takes exactly one reply.
   uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
@@ -180,14 +181,14 @@ struct Context {
   // that have a budget never defer their reply.
   Budget* budget = nullptr;
 
-  int64_t now_ms() const {
-    return db.access().now_ms;
-  }  // The replicated clock. Use it for decisions.
-  int64_t display_ms() const { return db.display_ms(); }  // Use it for times in replies.
+  // The replicated clock, which is the same on all nodes. Use it for decisions.
+  int64_t now_ms() const { return db.access().now_ms; }
+  // The clock for times in replies, such as a TTL. It may be ahead of now_ms().
+  int64_t display_ms() const { return db.display_ms(); }
 };
 
 using Handler = void (*)(Context&);
-// Lets a write that changes nothing be answered like a read, without the log.
+// Lets a write that would change nothing be answered like a read, without going through the log.
 struct NoOp {
   // Replies as the handler would. Returns false, without a reply, if the write may change
   // something.
@@ -219,8 +220,9 @@ void DatabasesAt(Args /*args*/, std::vector<int>* positions) {
   (positions->push_back(kPositions), ...);
 }
 
-// Returns the most bytes that a write adds to the keyspace, for maxmemory. If `db` is null, only
-// the arguments count. Otherwise the caller holds the stripes of the keys.
+// Returns an upper bound for the bytes that a write adds to the keyspace, for maxmemory. If `db` is
+// null, the bound must follow from the arguments alone. Otherwise the caller holds the stripes of
+// the keys.
 using Growth = uint64_t (*)(Args args, const keyspace::Db* db);
 inline constexpr uint64_t kUnknownGrowth = UINT64_MAX;  // The arguments alone give no bound.
 
@@ -245,7 +247,7 @@ enum class Special : uint8_t {
   kLeavesMulti,  // Runs at once, even inside MULTI: QUIT, RESET.
   kPublish,      // Waits for the connection's earlier writes, as a read does.
   kSubscribe,    // Replies with messages, which CLIENT REPLY does not suppress.
-  kSync,         // Replies with an RDB file, in portions.
+  kSync,         // Replies with an RDB file, which is sent in chunks.
   kMigrate,      // Runs on the receiving node, and proposes its own writes.
   kOnce,         // Wraps another command, whose rules apply too (once_call.h).
   kTouch,        // Notes an access to its keys, even with CLIENT NO-TOUCH.
@@ -259,14 +261,15 @@ enum class Special : uint8_t {
   kTrace,        // Sets the trace of the connection's later requests.
   kReplconf,     // Carries the acknowledgements of a Redis replica.
   kDebug,        // DEBUG, whose SLEEP a script may call in tests.
-  kConfigSet,    // In a transaction, becomes a kSettings write if it names only cluster settings.
-  kSettings,     // The internal write that changes cluster settings. A transaction may hold it.
+  // CONFIG SET. In a transaction, it becomes a kSettings write if it names only cluster settings.
+  kConfigSet,
+  kSettings,  // The internal write that changes cluster settings. Allowed in a transaction.
 };
 
 // Says whether all nodes give the same reply to a command. A script that writes runs on every node,
-// so it may call only such commands.
+// so it may call only commands for which they do.
 enum class Determinism : uint8_t {
-  kIfOnKeys,  // The default: true for kWrite and kReadOnly, and false for other commands.
+  kIfOnKeys,  // The default: deterministic only if the command is kWrite or kReadOnly.
   kAlways,
   kNever,
 };
@@ -289,7 +292,7 @@ struct KeyEvents {
   std::string_view target_event = {};  // For kMoves.
 };
 
-// Translates a write for Redis replicas (effects.h).
+// Translates an applied write into commands for Redis replicas (types/effects.h).
 struct AppliedCommand;
 class EffectWriter;
 using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
@@ -301,12 +304,13 @@ inline constexpr std::string_view kTipsForAllNodes =
 // Where a command's keys are, and what it does with them. spec.h names the common shapes.
 struct KeyArgs {
   KeyRange keys = {};
-  uint16_t key_flags = 0;                   // For the one key specification that `keys` implies.
+  uint16_t key_flags = 0;  // The flags of the key specification that `keys` implies.
   std::span<const KeySpec> key_specs = {};  // If not empty, used instead of `key_flags`.
   KeyFinder find_keys = nullptr;            // For keys that a range cannot express.
   // Returns the flags of all keys of a call, if they depend on its options (kKeyVariableFlags).
   uint16_t (*key_flags_of)(Args) = nullptr;
-  // Returns the name of an option that may read keys which no argument names, or an empty string.
+  // Returns the name of an option that reads keys beyond those in the arguments, such as SORT's BY,
+  // or an empty string if the call has none.
   std::string_view (*unnamed_keys_option)(Args) = nullptr;
 };
 
@@ -337,15 +341,16 @@ struct CommandTraits {
   const Blocking* blocking = nullptr;  // For kBlocking.
   NoOp no_op = {};                     // For kWrite. Without one, every call is logged.
   Special special = Special::kNone;
-  bool ends_batch = false;    // The connection's later requests run in a separate batch.
-  bool for_recovery = false;  // Operators need the command on a member that has lost its majority.
+  bool ends_batch = false;  // The connection's later requests run in a separate batch.
+  // Operators need the command during quorum loss (see request/admission.cc).
+  bool for_recovery = false;
   Determinism determinism = Determinism::kIfOnKeys;
   // A call with more arguments than this, such as LPOP with a count, is not treated as fast,
   // whatever the flags say.
   uint8_t fast_args_max = kFewArguments;
-  // Returns false if a call of a kFast or kCheap command is too long for a net loop, because of a
-  // count or a range that the client chose. If null, all calls are short. The arity has been
-  // checked.
+  // Returns false if a call of a kFast or kCheap command would run too long for a net loop, because
+  // of a count or a range that the client chose. If null, all calls are short. The caller has
+  // checked the arity.
   bool (*is_short)(Args) = nullptr;
   KeyEvents events = {};
   Effect effect = nullptr;  // If null, replicas get the command as it was sent.
@@ -354,23 +359,23 @@ struct CommandTraits {
   KeyRange audited = {};
   // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
-  // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts
-  // pay it. Defaults to NoCost with kFast or kCheap, and otherwise to CostOfKeys.
+  // Estimates the cost that grows with the size of the keys' values. It is charged only inside
+  // transactions and scripts. Defaults to NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
   // Estimates the cost that `cost` does not cover, such as padding a string. Unlike `cost`, it can
   // also refuse a command outside a transaction or script. Defaults to zero if `cost` is NoCost or
   // MeteredCost, and otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
   // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the
-  // command uses all databases. If null, the command uses only the selected one. The arity has been
-  // checked.
+  // command uses all databases. If null, the command uses only the selected database. The caller
+  // has checked the arity.
   void (*find_databases)(Args args, std::vector<int>* positions) = nullptr;
 };
 
 // One row of the command table. spec.h has the functions that make one.
 struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
   std::string_view name;      // Lower case. For CLIENT GETNAME, just "getname".
-  Handler handler = nullptr;  // Null for most containers, and if the session runs the command.
+  Handler handler = nullptr;  // Null for most containers, and for commands that the session runs.
   int arity = 1;              // Includes the name. -n means at least n arguments.
   uint32_t flags = 0;
 };
@@ -383,7 +388,7 @@ std::vector<KeySpec> KeySpecs(const CommandSpec& spec);
 // Returns the memory that storing the arguments takes, including overhead.
 uint64_t GrowthOfArgs(Args args);
 
-// A spec together with its place in the command table.
+// A spec together with its id, parent and subcommands in the command table.
 struct Command {
   const CommandSpec* spec = nullptr;
   const Command* parent = nullptr;
@@ -395,20 +400,21 @@ struct Command {
   bool Is(Special special) const { return spec->special == special; }
 };
 
-// Returns the most bytes that the call adds to the keyspace: CommandSpec::growth if set, or else
-// GrowthOfArgs.
+// Returns an upper bound for the bytes that the call adds to the keyspace: CommandSpec::growth if
+// set, or else GrowthOfArgs.
 uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db);
 
-// Immutable after construction, and so safe for any thread.
+// All commands of the program (see SetFamilySource in spec.h). The table is immutable after
+// construction, so any thread may use it.
 class CommandTable {
  public:
   static const CommandTable& Get();
 
-  // Finds the command or subcommand that `args` name, in any case. Returns null if it is unknown.
+  // Finds the command or subcommand that `args` name, ignoring case. Returns null if it is unknown.
   const Command* Find(Args args) const;
-  const Command* FindByName(std::string_view full_name) const;  // "client|getname", any case
+  const Command* FindByName(std::string_view full_name) const;  // "client|getname"; ignores case.
   std::span<const Command> commands() const;  // Top-level commands, including kInternal ones.
-  int id_count() const;                       // Upper bound of all ids.
+  int id_count() const;                       // All ids are below this number.
   const Command& ById(int id) const;
 
   // Returns Valkey's error text for an unknown command or subcommand.

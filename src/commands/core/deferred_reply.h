@@ -1,10 +1,12 @@
-// Lets a read finish a large reply after its stripe locks are released.
+// Lets a read finish a large reply after its stripe locks are released. A read that held its locks
+// while it copied a huge value would stall the applier, and with it every write.
 //
-// A handler that finds much to return creates a cursor (keyspace/key_cursor.h, body_cursor.h),
-// which preserves the data as they are at that moment. It adds a function that writes from the
-// cursor, and returns. The request path later runs these functions and splices their output between
-// the replies that were written at once. A cursor retakes its locks briefly for each step. The
-// output can be produced in portions, so only as much is in memory as the client is about to read.
+// A handler that finds a lot of data to return creates a cursor (keyspace/key_cursor.h,
+// body_cursor.h), which preserves the data as it is at that moment. The handler adds a function
+// that writes from the cursor, and returns. The request path later runs these functions and splices
+// their output between the replies that were written immediately. A cursor retakes its locks
+// briefly for each step. The output can be produced in portions, so memory holds only what the
+// client is about to read.
 #pragma once
 
 #include <cstddef>
@@ -23,19 +25,21 @@
 
 namespace kiwi::commands {
 
-// Not thread-safe. Must be destroyed while no stripe is held.
+// The deferred parts of one or more replies. Not thread-safe. Must be destroyed while no stripe is
+// held.
 class DeferredReply {
  public:
-  // Appends one part of a reply. Returns false if that has become impossible and the read must run
-  // again. The function must own all that it reads, because the command's arguments may be gone
-  // when it runs. It must not change data, because it may never run.
+  // Appends one part of a reply. Returns false if it can no longer produce that part, in which case
+  // the whole read runs again. The function must own everything that it reads, because the
+  // command's arguments may be gone when it runs. It must not change data, because it may never
+  // run.
   using Write = std::function<bool(resp::ReplyWriter& reply)>;
 
   // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns
   // false, because deferred work takes locks and may run long.
   explicit DeferredReply(MayBlock may_block)
       : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
-  // Returns an instance for a reply that nobody will read, so handlers leave large values out.
+  // Returns an instance for a reply that nobody will read, which lets handlers skip large values.
   static DeferredReply Unread() {
     DeferredReply deferred(MayBlock::kYes);
     deferred.unread_ = true;
@@ -52,7 +56,8 @@ class DeferredReply {
     return !refused_;
   }
   bool dropped() const { return unread_; }
-  // Defers a part at the present end of `reply`. `bytes` estimates its size.
+  // Defers a part, which will be inserted at the current end of `reply`. `bytes` estimates its
+  // size.
   void Add(resp::ReplyWriter& reply, size_t bytes, Write write);
   size_t parts() const { return parts_.size(); }
   // Discards all but the first `parts` parts.
@@ -121,7 +126,7 @@ class CopyBudget {
 // Keeps the bytes of a string available after its lock is released.
 class HeldString {
  public:
-  // `object` may be null if `bytes` is empty.
+  // `bytes` is the value of `object`, which may be null if `bytes` is empty.
   HeldString(keyspace::Keyspace& keyspace, const keyspace::Object* object, std::string_view bytes);
   // Returns the bytes, which stay valid as long as this object. The caller must hold no stripe.
   std::string_view Bytes();

@@ -1,4 +1,4 @@
-// Arguments and replies that the expiry of keys and the expiry of hash fields share.
+// Arguments and replies that are common to the expiry of keys and of hash fields.
 #pragma once
 
 #include <cstddef>
@@ -11,7 +11,8 @@
 
 namespace kiwi::commands {
 
-// The most fields that one kExpireFieldsCommand removes. All nodes must use the same number.
+// The maximum number of fields that one kExpireFieldsCommand removes. It must be the same on all
+// nodes.
 inline constexpr size_t kExpiredFieldsMax = 256;
 
 // Internal write that deletes those of its keys that have expired at its log position. Without
@@ -30,7 +31,7 @@ struct ExpiryOption {
   // repeated, but two different ones are a syntax error.
   bool Eat(ArgParser& parser, std::string_view keyword);
 
-  std::optional<ExpireUnit> unit;  // Set if `time` is.
+  std::optional<ExpireUnit> unit;  // Set if and only if `time` is set.
   std::string_view time;
   bool has_keyword = false;
 };
@@ -38,7 +39,7 @@ struct ExpiryOption {
 // The options NX, XX, GT and LT.
 class ExpireConditions {
  public:
-  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty
+  // Parses `options`, adding to those of earlier calls. Returns the text of an error, or an empty
   // string.
   [[nodiscard]] std::string Parse(Args options);
   // Returns true if the conditions allow changing an expiry from `old_ms` to `new_ms`. `old_ms` may

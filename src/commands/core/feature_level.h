@@ -1,6 +1,7 @@
-// Keeps commands out of the log while older builds still read it. A command that is new, or whose
-// result changes, gets the next level in its spec, and SupportedFeatureLevel rises with it. The
-// cluster's level (raft::Membership::FeatureLevel) follows once all members run such a build.
+// Keeps new commands out of the log while members with older builds still have to apply it. A
+// command that is new, or whose result changes, gets the next level in its spec, and
+// SupportedFeatureLevel rises with it. The cluster's level (raft::Membership::FeatureLevel) rises
+// once all members run such a build.
 #pragma once
 
 #include <cstdint>

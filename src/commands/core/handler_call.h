@@ -19,7 +19,7 @@ struct HandlerCall {
   const keyspace::AccessContext& access;  // From the log entry, if the command is applied.
   uint64_t seed = 0;
   uint64_t client_id = 0;          // The local client that caused the changes, or 0.
-  SessionView* session = nullptr;  // Null if the command is applied and may change keys.
+  SessionView* session = nullptr;  // Null for a command from the log, which may change keys.
   ServerView* server = nullptr;
   DeferredReply* deferred = nullptr;
   ScriptRun* script = nullptr;
@@ -32,8 +32,9 @@ struct HandlerCall {
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  resp::ReplyWriter& reply);
 
-// Calls NoOp::answer of a command that has one. The caller holds the command's stripes, at least
-// shared.
+// Calls the command's NoOp::answer, which must not be null. Returns true if that has replied, so
+// that the write need not be logged. The caller holds the command's stripes, at least in shared
+// mode.
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 resp::ReplyWriter& reply);
 

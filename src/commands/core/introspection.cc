@@ -48,7 +48,8 @@ ArgumentDoc DocOfWord(std::string_view word) {
   return {.name = word, .type = "string"};
 }
 
-// Returns the only part, or else a block or a oneof of all parts.
+// Returns the part itself if there is only one. Otherwise wraps all parts in an argument of `type`,
+// which is "block" or "oneof".
 ArgumentDoc Combined(std::string_view type, std::vector<ArgumentDoc> parts) {
   if (parts.size() == 1) return std::move(parts.front());
   const std::string_view name = parts.front().name;
@@ -234,7 +235,8 @@ void ReplyArguments(ReplyWriter& reply, const std::vector<ArgumentDoc>& argument
   }
 }
 
-// Writes the reply of COMMAND INFO: an array of ten, with the subcommands inside.
+// Writes the reply of COMMAND INFO: an array of ten elements, the last of which lists the
+// subcommands.
 void ReplyCommandInfo(ReplyWriter& reply, const Command& command) {
   const CommandSpec& spec = *command.spec;
   reply.Array(10);

@@ -15,7 +15,7 @@ struct ArgumentDoc {
   std::string_view token;  // The word that precedes the argument, if any.
   bool optional = false;
   bool multiple = false;
-  bool multiple_token = false;     // Each repetition has the token.
+  bool multiple_token = false;     // The token is repeated with each value.
   std::vector<ArgumentDoc> parts;  // Only for a block or a oneof.
 };
 

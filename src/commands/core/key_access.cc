@@ -19,8 +19,8 @@ uint16_t KeyFlagsAt(std::span<const KeySpec> specs, int position, int argc) {
 }  // namespace
 
 bool FindKeyUses(const Command& command, Args args, std::vector<KeyUse>* uses) {
-  thread_local std::vector<int>
-      positions;  // Reused, because a restricted user needs it for every command.
+  // Reused to avoid an allocation, because ACL calls this for every command of a restricted user.
+  thread_local std::vector<int> positions;
   positions.clear();
   const bool found = CommandTable::KeyPositions(command, args, &positions);
   const std::span<const KeySpec> specs = command.spec->key_specs;

@@ -17,7 +17,7 @@ struct KeyUse {
 // malformed.
 bool FindKeyUses(const Command& command, Args args, std::vector<KeyUse>* uses);
 
-// Returns the name of an option that may read keys which no argument names, such as SORT's "BY".
+// Returns the name of an option that reads keys beyond those in the arguments, such as SORT's "BY".
 // Returns an empty string if the call has none.
 inline std::string_view OptionThatReadsAnyKey(const Command& command, Args args) {
   const auto find = command.spec->unnamed_keys_option;

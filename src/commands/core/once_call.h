@@ -20,8 +20,8 @@ struct InnerCall {
 };
 
 // Looks up the command that `args` name, and returns it if ONCE can wrap it. The command must be a
-// write of keys or a script, fit one log record, and never wait. Internal commands and ONCE itself
-// do not qualify.
+// script or a write with keys, fit into one log record, and never block. Internal commands and ONCE
+// itself do not qualify.
 std::optional<InnerCall> FindWrappable(Args args);
 
 // Returns the inner call if `command` is ONCE and can wrap it. `args` may have any length.

@@ -1,4 +1,4 @@
-// Helpers for the commands of operators, such as RAFT.* and SHARD, and for replies that are maps.
+// Helpers for operator commands, such as RAFT.* and SHARD, and for replies that are maps.
 #pragma once
 
 #include <concepts>
@@ -14,8 +14,8 @@
 
 namespace kiwi::commands {
 
-// Flags of operator commands that may wait, and so run on workers. They are refused while the node
-// loads its data, but allowed while that data is stale, as on a removed node.
+// Flags of operator commands that may block, and therefore run on workers. They are refused while
+// the node loads its data, but allowed while that data is stale, as on a removed node.
 inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 // Flags of operator commands that answer from memory without waiting.
 inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
@@ -64,8 +64,8 @@ class MapEntry {
   bool is_number_ = false;
 };
 
-// Writes a map that starts with `entries`. The caller must then write `further` more pairs of a
-// name and a value.
+// Writes a map that starts with `entries`. The caller must then write `further` more name-value
+// pairs.
 inline void ReplyMap(resp::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);

@@ -26,8 +26,8 @@ class SubscriptionsView {
   // Writes the pending messages. Call it before a reply after which the client expects no more
   // messages. Do not call it inside a transaction, where messages follow the reply of EXEC.
   virtual void WriteArrived(resp::ReplyWriter& reply) = 0;
-  // Starts sending the client all commands that this node executes. Returns false if it already
-  // monitors.
+  // Starts sending the client all commands that this node executes (MONITOR). Returns false if the
+  // client is already a monitor.
   virtual bool Monitor() = 0;
 
   size_t total() const {
@@ -68,8 +68,8 @@ class PubsubView {
 inline constexpr std::string_view kLoggedPublish = "_publish";
 inline constexpr std::string_view kLoggedShardChannel = "shard";
 
-// Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. Only SPUBLISH declares its channel
-// as a key.
+// Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. It tells them apart by their rows:
+// only SPUBLISH declares its channel as a key.
 inline SubscriptionKind PublishedKind(const Command& command) {
   return command.spec->keys.first != 0 ? SubscriptionKind::kShardChannel
                                        : SubscriptionKind::kChannel;

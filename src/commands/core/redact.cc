@@ -10,7 +10,7 @@ namespace {
 
 constexpr std::string_view kRedacted = "(redacted)";
 
-// Returns true for a secret option, and also for an unknown name, which may be a misspelt secret
+// Returns true for a secret option, and also for an unknown name, which may be a misspelled secret
 // option.
 bool IsSecretOption(std::string_view name) {
   const std::optional<size_t> option = config::FindOption(name);

@@ -1,8 +1,9 @@
-// Implements rename-command: the names under which the clients of one node call commands.
+// Implements rename-command, which changes the names by which one node's clients call commands.
 //
 // The session translates each name as it parses a request, so the log and everything else see only
-// the original names. A script calls commands while it is applied, so its entry carries the renames
-// of the node that admitted it (ScriptAdmission).
+// the original names. A script, however, looks up its commands while it is applied on every node.
+// Its log record therefore carries the renames of the node that received the call
+// (ScriptAdmission).
 #pragma once
 
 #include <optional>
@@ -15,14 +16,14 @@
 
 namespace kiwi::commands {
 
-// A view of encoded renames, which must outlive it.
+// A read-only view of encoded renames. The encoded string must outlive the view.
 class Renames {
  public:
-  // Encodes lines such as `CONFIG b840fc02` and `FLUSHALL ""`, which take effect one after the
-  // other. Returns kConfig for an unknown command, and for a new name that is in use.
+  // Encodes lines such as `CONFIG b840fc02` and `FLUSHALL ""`, which take effect in order. Fails
+  // with kConfig if a command is unknown or a new name is already in use.
   static Result<std::string> Encode(std::span<const std::string> lines);
 
-  // Sets the renames of this node, before any thread starts.
+  // Sets the renames of this node. Call it before any thread starts.
   static void SetLocal(std::string encoded);
   static Renames Local();
 

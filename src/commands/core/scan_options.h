@@ -12,8 +12,8 @@
 
 namespace kiwi::commands {
 
-// The glob pattern (base/glob.h) of KEYS and MATCH. As in Redis, a pattern with more than a
-// thousand inner stars matches nothing.
+// The glob pattern (base/glob.h) of KEYS and MATCH. As in Redis, a pattern with more than 1,000
+// stars, not counting a final one, matches nothing.
 class KeyPattern {
  public:
   // Matches() charges its work to `budget`, if given, and may return false once the budget is
@@ -66,7 +66,7 @@ class ScanReply {
     ++count_;
   }
   void End(uint64_t cursor);
-  // Removes the elements that were added.
+  // Removes all elements that were added, so that the scan can fail or be deferred.
   void TakeBack() { reply_.buffer().resize(begin_); }
   void Fail(std::string_view error) {
     TakeBack();
@@ -82,7 +82,7 @@ class ScanReply {
 // Charges ctx.budget for visiting up to `keys` keys of the database, including the empty hash table
 // slots between them.
 void SpendOnWalk(Context& ctx, uint64_t keys);
-// Writes the reply to a SCAN of the database.
+// Runs a SCAN of the selected database and writes its reply.
 void ScanKeys(Context& ctx, const ScanOptions& options);
 void ReplyScan(Context& ctx, uint64_t cursor, const std::vector<std::string_view>& elements);
 

@@ -85,7 +85,7 @@ class KeyspaceView {
 
 // A change of the users, functions or settings of a sharded cluster (commands/shared_state.h).
 struct SharedChange {
-  std::vector<std::string> args;  // A write for which IsSharedChange holds.
+  std::vector<std::string> args;  // A write that IsSharedChange accepts.
   // The calling user. The write takes effect only if the first shard's record of that user has
   // `user_digest`.
   std::string user;
@@ -103,15 +103,15 @@ struct SharedOutcome {
   std::string incomplete;
 };
 
-// Implementations are thread-safe.
+// Lets a node of any shard change the state that all shards share. Implementations are thread-safe.
 class SharedView {
  public:
   virtual ~SharedView() = default;
 
   // Returns true if this node is part of a shard.
   virtual bool active() const = 0;
-  // Sends a change to the first shard, and waits a few seconds at most until all shards and this
-  // node have it. The caller must hold no stripe, and must not be a net loop.
+  // Sends a change to the first shard, and waits up to a few seconds until all shards and this node
+  // have applied it. The caller must hold no stripe, and must not run on a net loop.
   virtual SharedOutcome Change(const SharedChange& change) = 0;
 };
 
@@ -141,7 +141,7 @@ struct ServerView {
   // Interfaces for the lower layers, which may not include the implementations.
   KeyspaceView* keyspace = nullptr;
   PubsubView* pubsub = nullptr;
-  SharedView* shared = nullptr;  // Null if `sharding` is.
+  SharedView* shared = nullptr;  // Null if `sharding` is null.
   std::function<ClusterState()> describe_cluster = {};
   std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
 };

@@ -62,7 +62,7 @@ class SessionView {
   virtual void SetPriority(ClientPriority priority) = 0;
   virtual void SetNoEvict(bool on) = 0;
   virtual void SetNoTouch(bool on) = 0;     // Reads other than TOUCH no longer count as accesses.
-  virtual void NoteFollowsRedirects() = 0;  // CLIENT LIST shows it; it has no other effect.
+  virtual void NoteFollowsRedirects() = 0;  // Shown by CLIENT LIST; has no other effect.
 
   // Lets a follower answer this connection's reads instead of redirecting them (READONLY).
   virtual void SetReadOnly(bool on) = 0;

@@ -3,8 +3,7 @@
 //
 //   constexpr CommandSpec kListCommands[] = {
 //       Spec("lpush", Lpush, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
-//            {"key element...", "1.0.0", "O(1) for each element", "Adds elements to the head of a
-//            list."},
+//            {"key element...", "1.0.0", "O(1) for each element", "Prepends elements to a list."},
 //            {.events = {'l', "lpush"}}),
 //   };
 #pragma once
@@ -43,7 +42,7 @@ constexpr KeyArgs AllKeys(uint16_t flags) { return {{1, -1, 1}, flags}; }
 constexpr KeyArgs SubcommandKey(uint16_t flags) { return {{2, 2, 1}, flags}; }
 
 inline constexpr KeyArgs kNoKeys = {};
-inline constexpr KeyArgs kInspectsKey = OneKey(kKeyRO);  // The reply shows no stored data.
+inline constexpr KeyArgs kInspectsKey = OneKey(kKeyRO);  // The reply reveals no stored data.
 inline constexpr KeyArgs kReadsKey = OneKey(kKeyRO | kKeyAccess);
 inline constexpr KeyArgs kInsertsIntoKey = OneKey(kKeyRW | kKeyInsert);
 inline constexpr KeyArgs kUpdatesKey = OneKey(kKeyRW | kKeyUpdate);
@@ -82,7 +81,7 @@ constexpr CommandSpec Help(std::string_view since) {
 std::vector<std::string_view> FlagNames(const CommandSpec& spec);
 std::vector<std::string_view> KeyFlagNames(uint16_t key_flags);
 std::vector<std::string_view> CategoryNames(uint32_t categories);  // Without the "@".
-std::optional<Category> CategoryByName(std::string_view name);     // In any case.
+std::optional<Category> CategoryByName(std::string_view name);     // Ignores case.
 std::string_view GroupName(Group group);
 
 }  // namespace kiwi::commands

@@ -16,7 +16,7 @@ namespace {
 
 constinit std::vector<Family> (*g_all_families)() = nullptr;
 
-// The most bytes of a command name or of its arguments that an error message quotes.
+// The maximum number of bytes of a command name or its arguments that an error message quotes.
 constexpr size_t kShownBytes = 128;
 
 constexpr size_t kMaxNameBytes = 23;
@@ -31,7 +31,7 @@ uint64_t LoadUpTo8(const char* p, size_t n) {
     std::memcpy(&word, p, 8);
     return word;
   }
-  if (n >= 4) {  // two loads that may overlap
+  if (n >= 4) {  // Two loads, which may overlap.
     uint32_t low, high;
     std::memcpy(&low, p, 4);
     std::memcpy(&high, p + n - 4, 4);
@@ -42,8 +42,8 @@ uint64_t LoadUpTo8(const char* p, size_t n) {
   return word;
 }
 
-// Converts eight ASCII bytes to lower case at once. A byte is an upper-case letter if adding 0x80 -
-// 'A' sets its top bit and adding 0x80 - '[' does not.
+// Converts eight ASCII bytes to lower case at once. A byte is an upper-case letter if adding
+// (0x80 - 'A') sets its top bit and adding (0x80 - '[') does not.
 uint64_t ToLower8(uint64_t word) {
   constexpr uint64_t kOnes = 0x0101010101010101ULL;
   const uint64_t low = word & (kOnes * 0x7f);
@@ -109,15 +109,16 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 // id.
 struct CommandTable::Impl {
   std::vector<Command> commands;
-  std::deque<CommandSpec> specs;  // With their defaults resolved.
-  // Copies of the commands that run with other flags than COMMAND shows. A kWritesIfStored command
-  // without a target runs as a read, and a kLogged command as a write.
+  std::deque<CommandSpec> specs;  // Copies of the rows, with their defaults filled in.
+  // Copies of the commands that run with different flags than COMMAND shows. A kWritesIfStored
+  // command without a target runs as a read, and a kLogged command runs as a write.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;
-  std::vector<PackedName> names;  // by id
-  std::vector<uint16_t> parents;  // by id; kTopLevel if the command has no container
-  std::vector<uint16_t> slots;    // ids or kEmpty; size is a power of two, at most a quarter full
+  std::vector<PackedName> names;  // Indexed by id.
+  std::vector<uint16_t> parents;  // Indexed by id. kTopLevel if the command has no container.
+  // Ids or kEmpty. The size is a power of two, and at most a quarter of the slots are used.
+  std::vector<uint16_t> slots;
   uint64_t mask = 0;
 
   static constexpr uint16_t kTopLevel = 0xffff;
@@ -150,7 +151,8 @@ CommandTable::Impl::Impl() {
       }
     }
   }
-  for (Command& command : commands) {  // Take pointers only after `commands` has stopped growing.
+  // Take pointers only now that `commands` has stopped growing.
+  for (Command& command : commands) {
     Number(command);
     for (Command& sub : command.subcommands) {
       sub.parent = &command;
@@ -170,7 +172,7 @@ CommandTable::Impl::Impl() {
 const CommandSpec* CommandTable::Impl::Resolve(const CommandSpec& row, Group inherited) {
   CommandSpec& spec = specs.emplace_back(row);
   if (spec.group == Group::kInherited) spec.group = inherited;
-  // Redis gives its containers no category.
+  // As in Redis, containers get no default category, except for those in Group::kRaft.
   if (spec.categories == 0 && (spec.subcommands.empty() || spec.group == Group::kRaft))
     spec.categories = CategoriesOf(spec.group);
   return &spec;
@@ -217,8 +219,8 @@ void SetFamilySource(std::vector<Family> (*all_families)()) { g_all_families = a
 CommandTable::CommandTable() : impl_(new Impl) {}
 
 const CommandTable& CommandTable::Get() {
-  static const CommandTable& table =
-      *new CommandTable;  // never destroyed: threads may outlive main
+  // Never destroyed, because threads may still use it after main has returned.
+  static const CommandTable& table = *new CommandTable;
   return table;
 }
 

@@ -35,11 +35,12 @@ using keyspace::Object;
 using keyspace::Stream;
 using resp::ReplyWriter;
 
-constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
+// The estimated memory of one part of a stream, such as a pending entry, excluding names.
+constexpr size_t kStreamPartBytes = 80;
 
-// Copies the consumer group `from` into the stream `to`, and calls `added` with the bytes of each
-// batch. Each batch looks up the group and its consumers by name. Names may be huge, so batches
-// grow with them to amortize the lookups.
+// Copies the consumer group `from` into the stream `to` in batches, and calls `added` with the size
+// of each batch. Each batch looks up the group and its consumers by name. Names may be huge, so the
+// batch size grows with their length to amortize the lookups.
 void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
   constexpr size_t kBatchBytes = 64 << 10;
   std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
@@ -464,8 +465,8 @@ constexpr CommandSpec kDumpCommands[] = {
 
 void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  // If the payload has a newer RDB version, a replica may not understand it, so send the key's
-  // value re-encoded.
+  // A replica may not understand a payload of a newer RDB version, so send it the key's value
+  // re-encoded.
   if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
     return State(done, out);
   }

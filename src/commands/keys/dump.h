@@ -1,4 +1,4 @@
-// Serializes and restores whole values, for DUMP, RESTORE and the migration of slots.
+// Serializes and restores whole values, for DUMP, RESTORE and slot migration.
 #pragma once
 
 #include <cstdint>
@@ -14,13 +14,14 @@ namespace kiwi::commands {
 
 // Returns true if encoding the value would hold its stripe for too long.
 bool IsSlowToDump(const keyspace::Object& object);
-// Returns a function that encodes the value as it is now. The function needs no lock and runs once.
+// Returns a function that encodes the value as it is now. The function needs no lock, and may be
+// called only once.
 std::function<std::string()> HoldForDump(const keyspace::Db& db, const keyspace::Object& object);
 
 // Receives an encoded piece of a value and an estimate of its memory. Returns false to stop.
 using PieceSink = FunctionRef<bool(std::string piece, size_t memory_bytes)>;
-// Passes one or more pieces to a sink. May be called once. No stripe may be held when it runs or is
-// destroyed.
+// Encodes a value and passes it to a sink in one or more pieces. May be called only once. No stripe
+// may be held when it runs or is destroyed.
 using HeldPieces = std::function<void(PieceSink)>;
 // Works like HoldForDump, but encodes the value as a series of small pieces. ExtendValue joins them
 // again.

@@ -50,10 +50,10 @@ void Pexpiretime(Context& ctx) { ReplyTime(ctx, {.seconds = false, .relative = f
 void Persist(Context& ctx) { ctx.reply.Integer(ctx.db.ClearExpiry(ctx.args[1])); }
 
 // Implements kExpireCommand: deletes the keys that a read or the leader's expiry cycle found
-// expired. A key stays if it was set again meanwhile, or if it has not expired by the time of this
-// entry. A key whose slot is being handed over also stays, so that only the receiving shard raises
-// its event. Without keys, the command only advances the replicated clock, which is needed after
-// the leader's wall clock was set.
+// expired. A key stays if it has been set again since then, or has not expired by the timestamp of
+// this entry. A key whose slot is moving to another shard also stays, so that only the receiving
+// shard raises its event. Without keys, the command only advances the replicated clock, which is
+// needed after the leader's wall clock has been adjusted.
 void RemoveExpired(Context& ctx) {
   int64_t gone = 0;
   for (const std::string_view key : ctx.args.subspan(1)) {
@@ -67,7 +67,7 @@ void RemoveExpired(Context& ctx) {
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  // Checks all keys before deleting any: ChangedSince tracks keys in shared hash cells, so deleting
+  // Check all keys before deleting any. ChangedSince tracks keys in shared hash cells, so deleting
   // one key can make another look changed.
   std::vector<std::string_view> unchanged;
   keyspace::Prefetch prefetch(ctx.keyspace);

@@ -1,4 +1,9 @@
 // MIGRATE: moves keys to another server, Kiwi or Redis.
+//
+// The network transfer cannot run in the applier, so unlike in Redis, other clients may change a
+// key while it is in transit. The handler notes the applied log index, dumps the key and sends it.
+// It then logs `_migrated`, which deletes the key only if it has not changed since that index. If
+// the key has changed, the handler sends it again, so the concurrent write is not lost.
 #include <algorithm>
 #include <string>
 #include <utility>
@@ -32,7 +37,7 @@ struct Migration {
   std::vector<std::string> keys;
 };
 
-// Parses the options and appends the positions of the keys. Goes on after an error, because Redis
+// Parses the options and appends the positions of the keys. Continues after an error, because Redis
 // reports the keys of a malformed call too.
 void ParseMigrateOptions(ArgParser& parser, Args args, Migration* migration,
                          std::vector<int>* positions) {

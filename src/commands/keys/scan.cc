@@ -255,8 +255,8 @@ bool WriteFirstKey(KeyCursor& cursor, ReplyWriter& reply) {
   return step != KeyCursor::Step::kOverflow;
 }
 
-// Draws a random key. If nearly all keys have expired and await removal, takes the first live one
-// instead.
+// Replies with a random key. If the draw fails because nearly all keys have expired and await
+// removal, replies with the first live key instead.
 void Randomkey(Context& ctx) {
   Random random(ctx.seed);
   const Object* object = ctx.db.DrawKey(random);

@@ -62,8 +62,8 @@ class PatternMeter {
 
 // --- patterns ---
 
-// A pattern of BY or GET. "weight_*" names the string at the key in which the element replaces the
-// star. "user_*->name" names a field of such a hash.
+// A pattern of BY or GET. Replacing its star with an element gives the name of a key. "weight_*"
+// refers to the string at that key, and "user_*->name" to a field of the hash at that key.
 class Pattern {
  public:
   explicit Pattern(std::string_view text) : text_(text), star_(text.find('*')) {
@@ -76,7 +76,7 @@ class Pattern {
 
   bool is_element() const { return text_ == "#"; }
   bool names_keys() const { return star_ != std::string_view::npos; }
-  std::string_view field() const { return field_; }  // Empty for a string.
+  std::string_view field() const { return field_; }  // Empty unless the pattern has "->".
   // Returns true if all keys that the pattern forms lie in the slot of `key`.
   bool SharesSlotWith(std::string_view key) const {
     const std::string_view fixed = text_.substr(0, text_.find_first_of("*?[\\"));
@@ -430,7 +430,7 @@ uint64_t GrowthOfSort(Args args, const Db* db) {
   const Object* const object = db->FindNoTouch(args[1]);
   if (object == nullptr || !HasElements(*object)) return bytes;
   const ElementCursor elements = WalkElements(*object);
-  // Stops the estimate at the limit at which the handler would refuse the call.
+  // Stop estimating at the point where the handler would refuse the call.
   PatternMeter meter(Budget(db->keyspace()), elements.size);
   const auto add = [&](std::string_view value) { bytes += value.size() + kMemberBytesMax; };
   elements.for_each([&](const Element& element) {

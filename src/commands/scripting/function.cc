@@ -32,7 +32,7 @@ using keyspace::LibraryRef;
 using keyspace::StoredFunction;
 using keyspace::StoredLibrary;
 
-// Returns the cost of keeping a library's functions and finding them by their names.
+// Returns the cost of storing a library's functions and indexing them by name.
 Cost CostOfIndex(const StoredLibrary& library) {
   Cost cost;
   for (const StoredFunction& function : library.functions) {
@@ -126,7 +126,7 @@ class LibrarySet {
 };
 
 // Returns true if repeating a FUNCTION write must succeed. Cluster clients send each such write to
-// every shard, but the shards share their libraries, so all but the first are repeats.
+// every shard. The shards share their libraries, so every call after the first is a repeat.
 bool ToleratesRepeats(const Context& ctx) { return ctx.keyspace.slots().sharded(); }
 
 // Returns true if loading `text` needs REPLACE. `present` is the stored library of the same name,
@@ -366,7 +366,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
-    // kCheap runs FUNCTION KILL on a net loop, because long-running functions may occupy all
+    // kCheap makes FUNCTION KILL run on a net loop, because long-running functions may occupy all
     // workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "7.0.0", "O(1)", "Ends the function that runs."},

@@ -27,7 +27,7 @@ constexpr size_t kShaBytes = 40;
 // Says how a logged call names its program. EVAL always carries its text, so that it still runs if
 // a SCRIPT FLUSH precedes it in the log.
 enum LoggedKind : uint8_t {
-  kByText = 't',        // The text. Nodes store it only if the same text is sent again soon.
+  kByText = 't',        // The text. Nodes store it only if the same text is soon sent again.
   kByStoredText = 'T',  // The text, which all nodes store.
   kBySha = 'h',
   kByFunction = 'f',

@@ -1,8 +1,14 @@
 // EVAL, EVALSHA, FCALL and their read-only variants.
 //
-// A call first runs as a read on the node that received it. If it reaches a command that writes,
-// that run is abandoned and the call goes into the log as kLoggedScript. Every node then runs it
-// from the start, with the same result.
+// Kiwi commits a write before it executes it, but cannot know in advance whether a script will
+// write. So a call first runs as a read on the node that received it (request/script_runner.h),
+// unless the script is already expected to write. If the script reaches a command that writes, that
+// run is abandoned and the call goes into the log as kLoggedScript. Every node then runs it from
+// the start. Abandoning is safe because the run has not changed any data yet.
+//
+// All nodes must get the same result. The sandbox is deterministic (lua/README.md), the time and
+// the random seed come from the log entry, and the record carries every other input that could
+// differ between nodes (ScriptAdmission).
 #pragma once
 
 #include <cstdint>
@@ -19,7 +25,7 @@ namespace kiwi::commands {
 
 inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.";
 
-// The most work that a call may do on a net loop, about a quarter of a millisecond.
+// The maximum work of a call on a net loop, about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;
 
 // The internal write for a script call: `_script logged-name numkeys key... arg...` (see
@@ -30,19 +36,20 @@ inline constexpr std::string_view kLoggedScript = "_script";
 struct ScriptTarget {
   std::shared_ptr<const keyspace::StoredProgram> program;  // Null if `error` is set.
   keyspace::ScriptRef script;                              // Null for a function.
-  std::string_view
-      name;            // The function's name or the script's SHA-1. Lives as long as the program.
-  uint32_t flags = 0;  // lua::ScriptFlag
+  // The function's name or the script's SHA-1. Valid as long as `program` is.
+  std::string_view name;
+  uint32_t flags = 0;  // lua::ScriptFlag bits.
   bool replicated = false;
   std::string error;
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// The settings and state, on the node that received a script call, that the script's commands
-// depend on. The log record carries them, so that every node runs the script under the same
+// The node-local settings and state that a script's commands depend on, taken from the node that
+// received the call. The log record carries them, so that every node runs the script under the same
 // conditions.
 struct ScriptAdmission {
-  bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
+  // Commands that may add memory fail, unless the script has already written.
+  bool out_of_memory = false;
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
   bool allow_all = false;        // Allows kNoScript commands (DEBUG SET-DISABLE-DENY-SCRIPTS).
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
@@ -62,7 +69,8 @@ struct ScriptRun {
 
   const ScriptTarget& target;
   keyspace::StripeSet held;
-  int64_t budget = 0;  // The run does at most this much work, even if apply-work-limit allows more.
+  // Limits the work of this run, even if apply-work-limit allows more.
+  int64_t budget = 0;
   ScriptAdmission admission;
   End end = End::kAnswered;
 };
@@ -85,7 +93,7 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
 std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user);
 
 // Returns true if a result of LoggedScriptName names a script or function that is not stored, so
-// that the call will not run. Only apply may call this.
+// that the call will not run. Only the applier may call this.
 bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
 
 // Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is

@@ -40,8 +40,8 @@ bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
 }
 
-// Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no server to
-// run DEBUG, so the host sleeps itself.
+// Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no
+// ServerView with which to run DEBUG, so ScriptHost implements the sleep itself.
 bool SleepsForTest(const Command& command, Args args) {
   return command.Is(Special::kDebug) && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
 }
@@ -52,8 +52,8 @@ void SleepForTest(Args args, resp::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// Returns the stripes that a script must hold to call the command. A command that is neither a
-// read, a write nor fast needs all of them, because it may look at the whole keyspace (see
+// Returns the stripes that a script must hold to call the command. A command without kWrite,
+// kReadOnly or kFast needs all stripes, because it may look at the whole keyspace (see
 // QueuedCommands::Stripes).
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
@@ -61,9 +61,9 @@ keyspace::StripeSet StripesOf(const Command& command, Args args) {
   return stripes;
 }
 
-// Makes TIME differ between scripts: returns `unix_us`, raised if needed above the value that the
-// previous script got, and records the result. Only apply calls this, with all stripes held
-// exclusively.
+// Gives each script a different TIME. Returns `unix_us`, raised if necessary above the value that
+// the previous script got, and records the result. Only the applier calls this, with all stripes
+// held exclusively.
 int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
   constexpr std::string_view kRecord = "script-time";
   // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes
@@ -280,11 +280,13 @@ void ScriptHost::WriteLog() {
 
 namespace {
 
-// Longer arguments are assumed to be values, which are not worth matching against every pattern.
+// Longer arguments are assumed to be values rather than channels, and are not worth matching
+// against every pattern.
 constexpr size_t kChannelBytesMax = 1024;
 constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
                                                 SubscriptionKind::kShardChannel};
-// Starts the encoded counts, so that they are never empty while anybody subscribes.
+// The first byte of the encoded counts. It keeps the encoding from being empty, which would mean
+// that nobody subscribes.
 constexpr char kAnySubscribers = '+';
 
 }  // namespace

@@ -1,5 +1,5 @@
-// Checks and runs the commands that a script calls, on the keyspace and at the time of the script's
-// call.
+// Checks and runs the commands that a script calls. They all see the same keyspace and the same
+// time as the script call itself.
 #pragma once
 
 #include <cstdint>
@@ -37,8 +37,9 @@ class ReceiverCounts {
   ReceiverCounts(std::string_view encoded, Args channels)
       : encoded_(encoded), channels_(channels) {}
 
-  // Returns the exact count for a channel that Encode was given. For others it returns 1 if anybody
-  // subscribes to anything, so that a script never concludes wrongly that nobody listens.
+  // Returns the exact count for a channel that Encode was given. For any other channel, returns 1
+  // if there is any subscription at all, so that a script never wrongly concludes that nobody
+  // listens.
   uint64_t Find(SubscriptionKind kind, std::string_view channel);
 
  private:
@@ -89,8 +90,8 @@ class ScriptHost final : public lua::Host {
   // Returns the budget of the transaction around the script, or else the script's own.
   Budget& budget() { return ctx_.budget != nullptr ? *ctx_.budget : own_budget_; }
 
-  // Writes the buffered lines of redis.log. A read buffers them until it ends, because an abandoned
-  // run is repeated and would log them twice.
+  // Writes the buffered lines of redis.log. A script that runs as a read buffers them until it
+  // ends, because an abandoned run is repeated and would log them twice.
   void WriteLog();
 
   // Lets scripts call commands with kNoScript, for tests (DEBUG SET-DISABLE-DENY-SCRIPTS).

@@ -427,7 +427,7 @@ enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
 
 struct Field {
   bool has_sign = false;
-  int bits = 0;        // At most 64 with a sign and 63 without, so values fit int64_t.
+  int bits = 0;        // At most 64 if signed and 63 if unsigned, so values fit int64_t.
   int64_t offset = 0;  // In bits.
 
   size_t first_byte() const { return static_cast<size_t>(offset / 8); }
@@ -447,7 +447,7 @@ struct BitfieldOperation {
 
 struct BitfieldCall {
   std::vector<BitfieldOperation> operations;
-  bool reads_only = true;    // Has only GET and OVERFLOW, even if their values are malformed.
+  bool reads_only = true;    // True if there are only GET and OVERFLOW, even malformed ones.
   size_t written_bytes = 0;  // The string grows to this length even if operations overflow.
 };
 
@@ -472,7 +472,8 @@ BitfieldCall ParseBitfield(ArgParser& parser, int64_t bytes_max = keyspace::kStr
                                                 {"incrby", Action::kIncrement}};
   BitfieldCall call;
   Overflow overflow = Overflow::kWrap;
-  while (!parser.done()) {  // Go on after an error, because ACL needs `reads_only` even then.
+  // Continue after an error, because ACL needs `reads_only` even for a malformed call.
+  while (!parser.done()) {
     if (parser.Eat("overflow", 1)) {
       overflow = parser.Choose(kOverflows, "ERR Invalid OVERFLOW type specified");
     } else if (parser.Eat("get", 2)) {

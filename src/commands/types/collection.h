@@ -1,4 +1,4 @@
-// Parts that the commands of lists, hashes, sets and sorted sets share.
+// Helpers that the list, hash, set and sorted set commands share.
 #pragma once
 
 #include <algorithm>
@@ -62,8 +62,9 @@ struct PopRequest {
 };
 PopRequest ParsePopRequest(ArgParser& parser, const PopEnds& ends);
 
-// Returns true if `object`, the value of `key`, is null. For pops such as BLPOP, it then also
-// deletes the key if that has expired, because no other command may ever look at the key.
+// Returns true if `object`, the value of `key`, is null. In that case it also deletes the key if
+// the key has expired. Pops such as BLPOP need this, because no other command may ever look at the
+// key.
 inline bool IsMissing(Context& ctx, std::string_view key, const keyspace::Object* object) {
   if (object == nullptr) ctx.db.DeleteExpired(key);
   return object == nullptr;
@@ -178,7 +179,7 @@ class FieldPicker {
 using MemberSet = std::unordered_set<std::string, StringHash, std::equal_to<>>;
 using MemberScores = std::unordered_map<std::string, double, StringHash, std::equal_to<>>;
 
-// The most memory that a short member takes in a large set or sorted set.
+// An upper bound for the memory that a short member takes in a large set or sorted set.
 inline constexpr uint64_t kMemberBytesMax = 96;
 
 // Returns the cost of looking up a member in `sets` sets.

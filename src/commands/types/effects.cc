@@ -109,8 +109,8 @@ void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, Eff
   const keyspace::Cause& cause = *db.access().cause;
   const Command* const command = CommandTable::Get().FindByName(cause.command);
   const CommandSpec& spec = *command->spec;
-  // A write that changed no key needs no effect, unless it is keyless and has its own, as FLUSHALL
-  // does.
+  // A write that changed no key sends nothing to replicas. The exception is a keyless command with
+  // its own CommandSpec::effect, such as FLUSHALL.
   const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
   if (changes.empty() && (has_keys || spec.effect == nullptr)) return;
   EffectWriter out(db.index(), list);

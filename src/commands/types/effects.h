@@ -23,7 +23,7 @@ inline void AppendCommand(std::initializer_list<std::string_view> args, std::str
   AppendCommand(std::span(args.begin(), args.size()), out);
 }
 
-// Commands in RESP, with a SELECT wherever the database changes between two of them.
+// A list of commands encoded in RESP, with a SELECT wherever the database changes.
 class EffectList {
  public:
   void Add(int db, std::span<const std::string_view> args);
@@ -75,9 +75,10 @@ class EffectWriter {
   EffectList& list_;
 };
 
-// For CommandSpec::effect.
+// Implementations of CommandSpec::effect.
 namespace effects {
 
+// Forwards the write unchanged.
 void AsSent(const AppliedCommand& done, EffectWriter& out);
 // Sends the commands that the handler has passed to NoteEffect.
 void AsNoted(const AppliedCommand& done, EffectWriter& out);
@@ -85,7 +86,7 @@ void AsNoted(const AppliedCommand& done, EffectWriter& out);
 // values.
 void State(const AppliedCommand& done, EffectWriter& out);
 void Delete(const AppliedCommand& done, EffectWriter& out);
-void Expiry(const AppliedCommand& done, EffectWriter& out);  // The key is args[1].
+void Expiry(const AppliedCommand& done, EffectWriter& out);  // Sends the new expiry of args[1].
 // Sends SET or UNLINK for each changed key, which holds a string or nothing.
 void Strings(const AppliedCommand& done, EffectWriter& out);
 // Sends all function libraries.

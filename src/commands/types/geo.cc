@@ -42,7 +42,7 @@ using resp::ReplyWriter;
 
 // --- places and cells ---
 
-// In degrees.
+// A longitude and a latitude, in degrees.
 struct Place {
   double longitude = 0;
   double latitude = 0;
@@ -693,7 +693,7 @@ enum class Form : uint8_t { kRadius, kRadiusByMember, kSearch };
 class Query {
  public:
   // `parser` is at the argument after the source key. `source` is null if that key is missing, or
-  // if the caller only needs the target. Parsing goes on after an error, to find the target.
+  // if the caller only needs the target. Parsing continues after an error, to find the target.
   Query(ArgParser& parser, Form form, bool may_store, const Object* source);
 
   // Checks the combination of the options. `command` is the name for error texts.
@@ -729,7 +729,7 @@ class Query {
   Place center_;
   bool has_area_ = false;
   bool is_box_ = false;
-  double width_ = 0;  // In the call's unit. The radius of a circle.
+  double width_ = 0;  // In the call's unit. For a circle, the radius.
   double height_ = 0;
   std::vector<Place> vertices_;
 };

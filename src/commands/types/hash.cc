@@ -1,4 +1,4 @@
-// The commands of hashes, and the internal one that removes expired fields.
+// The hash commands, and the internal write that removes expired fields.
 #include "base/hash.h"
 
 #include <algorithm>
@@ -54,7 +54,7 @@ bool CheckHash(Context& ctx) {
   return FindOfType(ctx, ctx.args[1], Type::kHash, &object);
 }
 
-// Returns how many fields are new.
+// Sets the field-value pairs of HSET, and returns the number of new fields.
 int64_t SetFields(Context& ctx) {
   HashWriter hash(ctx.db, ctx.args[1]);
   ReportFields(ctx, ctx.args.subspan(2), 2);
@@ -323,12 +323,12 @@ void Hscan(Context& ctx) {
 constexpr std::string_view kWrongFieldCount =
     "ERR numfields should be greater than 0 and match the provided number of fields";
 
-// Parses some of a call's options. Returns the text of an error, or an empty string.
+// Parses one run of consecutive options. Returns the text of an error, or an empty string.
 using OptionParser = FunctionRef<std::string(Args options)>;
 
 // The options of HSETEX or HGETEX.
 struct FieldOptions {
-  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty
+  // Parses `options`, adding to those of earlier calls. Returns the text of an error, or an empty
   // string.
   [[nodiscard]] std::string Parse(Args options);
 
@@ -363,8 +363,8 @@ bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser pa
   parser.Require(count > 0 && std::cmp_less_equal(count, parser.rest().size() / width),
                  kWrongFieldCount);
   *fields = parser.Take(static_cast<size_t>(count) * width);
-  // Report a bad option after the fields as a wrong numfields, because Valkey takes it for a
-  // surplus field.
+  // Report a bad option after the fields as a wrong numfields, because Valkey treats it as an extra
+  // field.
   parser.Require(parse(parser.rest()).empty(), kWrongFieldCount);
   return parser.Check(ctx);
 }

@@ -20,7 +20,7 @@ constexpr char kDense = 0;
 constexpr char kSparse = 1;
 
 constexpr int kIndexBits = 14;
-constexpr int kValueMax = 64 - kIndexBits + 1;  // The most that an element can raise a register to.
+constexpr int kValueMax = 64 - kIndexBits + 1;  // The highest value that a register can reach.
 constexpr int kSparseValueMax = 32;
 constexpr int kSparseRunMax = 4;  // For registers that are not 0.
 constexpr int kShortZeroRunMax = 64;
@@ -140,8 +140,8 @@ bool ForEachRun(std::string_view value, FunctionRef<void(int first, const Run&)>
   return first == kHllRegisterCount;
 }
 
-// --- the estimate: O. Ertl, New cardinality estimation algorithms for HyperLogLog sketches (2017)
-// ---
+// --- the estimate ---
+// See O. Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
 
 using Histogram = std::array<int, 64>;  // The number of registers with each value.
 

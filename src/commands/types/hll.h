@@ -32,7 +32,7 @@ struct HllRegister {
   int index;
   int value;
 };
-// Returns the register that an element affects, and the value that the element raises it to.
+// Returns the register that an element maps to, and the value to which the element raises it.
 HllRegister HllRegisterOf(std::string_view element);
 
 // Returns true if `value` has a valid HyperLogLog header. The registers may still be malformed.

@@ -1,7 +1,7 @@
-// The commands of HyperLogLogs.
+// The HyperLogLog commands.
 //
-// PFCOUNT is a read and stores nothing, while Redis caches its result in the value. So bytes 8 to
-// 15 of a value can differ from those in Redis.
+// In Kiwi, PFCOUNT is a read and stores nothing, whereas Redis caches its result in the value. So
+// bytes 8 to 15 of a value can differ from those in Redis.
 #include <algorithm>
 #include <cmath>
 #include <memory>

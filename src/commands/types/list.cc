@@ -1,4 +1,4 @@
-// The commands of lists.
+// The list commands.
 #include <algorithm>
 #include <cstddef>
 #include <limits>
@@ -35,8 +35,8 @@ struct MoveEnds {
   bool to_last = false;
 };
 
-// Calls write(list, reply). If `much` is set, meaning that the call is slow, defers it with a
-// snapshot of the list.
+// Calls write(list, reply). If `much` is set, the call is too slow to run under the locks, and is
+// deferred with a copy of the list that shares its chunks.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {

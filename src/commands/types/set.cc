@@ -1,4 +1,4 @@
-// The commands of sets.
+// The set commands.
 #include <algorithm>
 #include <limits>
 #include <memory>
@@ -183,8 +183,8 @@ void Smembers(Context& ctx) {
   set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
 }
 
-// A copy of a small set of integers. SRANDMEMBER defers its picks from it, because a client may ask
-// for millions.
+// A copy of a small set of integers. Even for a small set, SRANDMEMBER may have to defer its reply,
+// because a client can ask for millions of picks.
 struct CopiedMembers {
   std::vector<std::string> members;
 

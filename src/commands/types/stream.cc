@@ -42,13 +42,14 @@ using keyspace::StreamTrim;
 using keyspace::StreamWriter;
 using keyspace::Type;
 
-// --- removal with regard to consumer groups ---
+// --- removing entries that consumer groups refer to ---
 
-// Decides what removing an entry does if a group has it pending or has not read it yet.
+// Decides what happens when a command removes an entry that a group has pending or has not read
+// yet.
 enum class ReferencePolicy : uint8_t {
   kKeep,    // The entry is removed, but stays pending.
   kDelete,  // The entry is removed, and is no longer pending.
-  kAcked,   // The entry stays.
+  kAcked,   // The entry is not removed.
 };
 constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", ReferencePolicy::kKeep},
                                                            {"delref", ReferencePolicy::kDelete},
@@ -203,7 +204,7 @@ void RecordMessage(Stream& stream, std::string_view producer, std::string_view m
   ++producers.added;
 }
 
-// Returns null after replying with an error.
+// Finds the stream at args[1]. Replies with an error and returns null if there is none.
 const Stream* FindExistingStream(Context& ctx) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return nullptr;
@@ -278,7 +279,7 @@ void Xidmprecord(Context& ctx) {
 
 struct AddArgs {
   bool make_stream = true;
-  bool any_id = true;  // "*"
+  bool any_id = true;  // The id is "*".
   bool any_seq = false;
   StreamId id;
   StreamTrim trim;
@@ -775,8 +776,8 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
-    // Replicas do not get XCFGSET or XIDMPRECORD, which Redis before 8.6 lacks: the handlers note
-    // no effects.
+    // Redis before 8.6 lacks XCFGSET and XIDMPRECORD, so their handlers note no effects, and
+    // replicas get nothing.
     Spec("xcfgset", Xcfgset, -2, kWrite | kFast, kUpdatesKey,
          {"key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]", "8.6.0",
           "O(N) where N is the number of remembered messages",

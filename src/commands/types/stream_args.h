@@ -40,8 +40,8 @@ std::string StreamIdText(keyspace::StreamId id);
 // further elements.
 void ReplyStreamEntry(resp::ReplyWriter& reply, const keyspace::StreamEntry& entry,
                       size_t extra = 0);
-// Replies with an array of entries, deferring a large one. On false the handler must return, and
-// the read runs again on a worker.
+// Replies with an array of entries, deferring the reply if it is large. On false the handler must
+// return, and the read runs again on a worker.
 [[nodiscard]] bool ReplyStreamRange(Context& ctx, const keyspace::StreamEntries& entries,
                                     const keyspace::StreamRange& range);
 

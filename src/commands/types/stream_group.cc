@@ -1,4 +1,4 @@
-// The commands of consumer groups, and XINFO.
+// The consumer group commands, and XINFO.
 #include <algorithm>
 #include <limits>
 #include <optional>

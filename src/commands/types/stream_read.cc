@@ -1,8 +1,8 @@
 // XREAD and XREADGROUP. The handlers never wait (core/blocking.h).
 //
 // XREADGROUP CLAIM first takes over released and idle entries, and then reads new ones. It finds
-// the idle ones by a pass over the group's pending entries. An index by delivery time would make
-// that cheaper, but every XREADGROUP and XACK would have to maintain it.
+// the idle ones by scanning the group's pending entries. An index by delivery time would make that
+// cheaper, but every XREADGROUP and XACK would have to maintain it.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -37,8 +37,8 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
-// An XREADGROUP that finds no entries goes into the log, to update its consumer's seen time, only
-// once per this period.
+// An XREADGROUP that finds no entries still has to update its consumer's seen time. It goes into
+// the log for that at most once per this period.
 constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
@@ -257,7 +257,7 @@ struct ClaimedEntry {
 // The reply for one stream.
 struct StreamResult {
   bool any = false;
-  std::vector<ClaimedEntry> claimed = {};  // Precede the range.
+  std::vector<ClaimedEntry> claimed = {};  // Listed before the range.
   StreamRange range = {.limit = 0};
   std::optional<std::vector<StreamId>> history = {};  // Pending entries, in place of the range.
 };
@@ -391,7 +391,7 @@ void ReplyWithClaimed(Context& ctx, const Stream& stream, const StreamResult& fo
   stream.ForEach(found.range, [&](const StreamEntry& entry) { reply(entry, {}); });
 }
 
-// --- both ---
+// --- XREAD, and the handler of both commands ---
 
 StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Object* const object = ctx.db.FindNoTouch(read.keys[i]);
@@ -486,8 +486,8 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
 
 // Returns the time until the next entry can become idle enough for CLAIM, or 0 without CLAIM.
 int64_t MsUntilClaimable(Args args, const Db& db) {
-  constexpr int64_t kScannedPerMs =
-      20;  // Checks scan all pending entries, so more entries mean rarer checks.
+  // Each check scans all pending entries, so check less often when there are more of them.
+  constexpr int64_t kScannedPerMs = 20;
   int64_t interval_ms = 100;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (!read.claim_idle_ms || !read.error.empty()) return 0;

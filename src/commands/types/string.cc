@@ -1,4 +1,4 @@
-// The commands of strings.
+// The string commands.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -101,7 +101,7 @@ struct ValueOptions {
   std::string_view operand;  // The argument of IFEQ, IFNE, IFDEQ or IFDNE.
 };
 
-// Parses the options of `command`. Goes on after an error, because ACL must see GET even in a
+// Parses the options of `command`. Continues after an error, because ACL must see GET even in a
 // malformed call.
 ValueOptions ParseValueOptions(ArgParser& parser, OptionsOf command) {
   static constexpr Keyword<bool> kConditions[] = {{"nx", false}, {"xx", true}};
@@ -475,7 +475,7 @@ void Strlen(Context& ctx) {
   ctx.reply.Integer(object ? static_cast<int64_t>(StringLength(*object)) : 0);
 }
 
-// Returns the least length of the string after the call, or 0 if the call changes nothing.
+// Returns the minimum length of the string after the call, or 0 if the call changes nothing.
 uint64_t EndOfSetrange(Args args) {
   int64_t offset = 0;
   if (!ParseInt64(args[2], &offset) || offset < 0 || args[3].empty()) return 0;
@@ -712,8 +712,8 @@ void Increx(Context& ctx) {
 // keeps only two of its rows. Walking back from the end needs just one bit for each cell: whether
 // the path went up or left.
 
-// The most table cells that LCS computes under the stripe locks. A deferred LCS pauses after this
-// many.
+// The maximum number of table cells that LCS computes under the stripe locks. A deferred LCS pauses
+// each time it has computed this many.
 constexpr size_t kCellsAtOnce = 64 << 10;
 
 // A run of bytes that both strings share. The positions are inclusive.

@@ -1,4 +1,4 @@
-// The commands of sorted sets. Intersections, unions and differences are in zset_algebra.cc.
+// The sorted set commands. Intersections, unions and differences are in zset_algebra.cc.
 #include "commands/types/zset.h"
 
 #include <algorithm>
@@ -513,7 +513,7 @@ void Zscan(Context& ctx) {
   if (!may_defer || !options.match.slow()) return scan.End(next);
   scan.TakeBack();
   if (!ctx.deferred->Accepts()) return;
-  // Matches the slow pattern after the locks are released.
+  // Copy the members, and match the slow pattern after the locks are released.
   std::vector<std::pair<std::string, double>> items;
   set.Scan(options.cursor, count,
            [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
@@ -597,8 +597,8 @@ RankRange Limited(RankRange range, const RangeOptions& options) {
 // is missing. Returns false after replying with an error.
 bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions& options,
                const Object** object, RankRange* range) {
-  const bool turned =
-      options.reverse && options.kind != RangeKind::kRank;  // The maximum comes first.
+  // In a reversed range of scores or members, the maximum is the first argument.
+  const bool turned = options.reverse && options.kind != RangeKind::kRank;
   RangeSpec spec;
   if (!spec.Parse(ctx, options.kind, ctx.args[at + turned], ctx.args[at + !turned])) return false;
   if (!FindOfType(ctx, key, Type::kZset, object)) return false;

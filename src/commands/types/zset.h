@@ -1,4 +1,4 @@
-// Functions that the commands of sorted sets and the geospatial commands share.
+// Helpers that the sorted set commands and the geospatial commands share.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +35,7 @@ struct AddOptions {
 // Adds the members to the sorted set at args[1] or updates their scores, and replies.
 void AddMembers(Context& ctx, const AddOptions& options,
                 std::span<const keyspace::ScoredMember> items);
-// Replies and returns true if AddMembers would change nothing.
+// If AddMembers would change nothing, writes its reply and returns true. For NoOp::answer.
 bool AddsNothing(Context& ctx, const AddOptions& options,
                  std::span<const keyspace::ScoredMember> items);
 

@@ -230,7 +230,7 @@ void StoreZsetResult(Context& ctx) {
   CombineOptions options;
   MemberScores result;
   if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, &options, &result)) return;
-  // Sorted, because the stored value must not depend on the order of a hash table.
+  // Sort the members, because the stored value must not depend on the order of a hash table.
   std::vector<ScoredMember> items;
   items.reserve(result.size());
   for (const auto& [member, score] : result) items.push_back({member, score});

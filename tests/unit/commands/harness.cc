@@ -100,7 +100,7 @@ std::string CommandTest::Raw(const std::vector<std::string>& words) {
     }
   }
   left_ += deferred.pending();
-  // As a client reads them: in portions.
+  // Produce the deferred parts in portions, as for a client that reads slowly.
   constexpr size_t kPortion = 1000;
   std::string sent;
   do {

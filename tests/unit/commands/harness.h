@@ -1,5 +1,5 @@
-// Runs commands against a keyspace as the server does (found in the table, arity checked, stripes
-// locked), but without a server: at a moment that the test moves, on one thread.
+// Runs commands against a keyspace as the server does: it looks them up in the table, checks the
+// arity and locks the stripes. There is no server, only one thread, and the test controls the time.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -21,22 +21,22 @@ class CommandTest : public ::testing::Test {
  protected:
   static constexpr int64_t kStartMs = 1'700'000'000'000;
 
-  // A line as one would type it into redis-cli. Answers the reply in a readable form: OK, 12,
-  // "bulk", nil, -ERR …, [a, b], {k: v}.
+  // Runs a line as typed into redis-cli. Returns the reply in a readable form: OK, 12, "bulk", nil,
+  // -ERR …, [a, b], {k: v}.
   std::string Run(std::string_view line);
   std::string RunArgs(const std::vector<std::string>& args);
-  // The bytes of the reply.
+  // Runs a command, and returns its reply in RESP.
   std::string Raw(const std::vector<std::string>& args);
-  // The content of a bulk string reply.
+  // Runs a command, and returns the content of its bulk string reply.
   std::string Bulk(std::string_view line);
   // Returns true if a blocking command would answer at once.
   bool Ready(const std::vector<std::string_view>& args);
 
   void Sleep(int64_t ms) { now_ms_ += ms; }
-  // Unix time is so much ahead of the replicated clock.
+  // Sets how far Unix time is ahead of the replicated clock.
   void SetUnixOffset(int64_t ms) { unix_offset_ms_ = ms; }
   void Select(int db) { db_ = db; }
-  // Whether reads of much leave the most of it to be done behind their locks, and how many have.
+  // Lets large reads defer their replies. left() counts the reads that have done so.
   void ReadInSteps(bool on) { in_steps_ = on; }
   int left() const { return left_; }
   void RepeatSeed() { --seed_; }
@@ -45,8 +45,8 @@ class CommandTest : public ::testing::Test {
   keyspace::Keyspace& keyspace() { return keyspace_; }
 
  private:
-  // Answers a write as the batch runner does if it changes nothing. Raw compares that with the
-  // handler.
+  // Tries to answer a write without the log, as the batch runner does for a no-op. Raw compares
+  // that reply with the handler's.
   bool AnswersNoOp(const Command& command, Args args, const keyspace::AccessContext& access,
                    std::string* out);
 
@@ -61,7 +61,7 @@ class CommandTest : public ::testing::Test {
   int resp_version_ = 2;
 };
 
-// The readable form of the first value in `resp`, which is advanced past it.
+// Consumes the first value in `resp`, and returns it in the readable form of Run.
 std::string Render(std::string_view* resp);
 
 }  // namespace kiwi::commands

@@ -164,7 +164,8 @@ int ToNumber(lua_State* L) {
 
 // --- chunks ---
 
-// Returns nil and the error on the top of the stack, as load and loadstring do when they fail.
+// Returns the two values with which load and loadstring fail: nil, and the error that is on top of
+// the stack.
 int LoadFailure(lua_State* L) {
   lua_pushnil(L);
   lua_insert(L, -2);

@@ -7,9 +7,9 @@
 namespace kiwi::lua {
 namespace {
 
-// Returns the argument modulo 2^32, rounding a fraction to nearest even. The addition moves the
-// integer part to the low bits of the mantissa. Beyond 2^51 the result is meaningless, but it is
-// the same as in Redis.
+// Returns the argument modulo 2^32. A fraction is rounded to the nearest integer, with ties to
+// even. The addition moves the integer part to the low bits of the mantissa. Beyond 2^51 the result
+// is meaningless, but it is the same as in Redis.
 uint32_t Bits(lua_State* L, int argument) {
   const double shifted = CanonicalNumber(luaL_checknumber(L, argument) + 0x1.8p52);
   return static_cast<uint32_t>(std::bit_cast<uint64_t>(shifted));

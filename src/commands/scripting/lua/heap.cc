@@ -26,7 +26,7 @@ constexpr size_t kRangeBytes = Heap::kBytes + 2 * kGuardBytes;
 // addresses of blocks.
 constexpr size_t kStateBytes = 1536;
 static_assert(sizeof(HeapState) <= kStateBytes);
-// Restore returns touched memory beyond this size to the system.
+// Restore returns any touched memory beyond this size to the operating system.
 constexpr size_t kKeptBytes = 4 << 20;
 
 constexpr size_t kStep = 16;
@@ -55,7 +55,8 @@ size_t SizeOf(size_t size_class) {
   return (5 + step % 4) << (8 + step / 4);
 }
 
-// Lets AddressSanitizer report any access beyond the first `size` of a block's `bytes`.
+// Makes the first `size` bytes of a block accessible, and lets AddressSanitizer report any access
+// to the rest of its `bytes`.
 void* Expose(void* block, size_t size, size_t bytes) {
   ASAN_POISON_MEMORY_REGION(block, bytes);
   ASAN_UNPOISON_MEMORY_REGION(block, size);
@@ -82,9 +83,9 @@ char* MapInaccessible(uintptr_t hint) {
   return range == MAP_FAILED ? nullptr : static_cast<char*>(range);
 }
 
-// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry suggests an
-// aligned address that is low, or below the one that the kernel just returned, so the hint is
-// always within the address space.
+// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry passes an
+// aligned hint that is either low or below the address that the kernel just returned, so the hint
+// is always within the address space.
 char* MapAligned() {
   constexpr int kTriesMax = 10'000;  // ThreadSanitizer allows only about 1% of the addresses.
   // The lowest ranges are always candidates, because Valgrind maps from address 0 upward.

@@ -1,10 +1,11 @@
-// The memory of one interpreter: one range of addresses that holds everything that Lua allocates,
-// and the allocator's own state. So an image of the range is an image of the interpreter, and
-// putting the image back undoes whatever a script has done.
+// The memory of one interpreter: a single address range that holds everything that Lua allocates,
+// and the allocator's own state. A copy of the range (an image) therefore captures the whole
+// interpreter, and restoring the image undoes whatever a script has done.
 //
-// The same sequence of calls gives the same layout, so nodes agree on when a script runs out of
-// memory. The range lies at a random address whose low 32 bits are always the same. Lua hashes only
-// those bits of a pointer, so nodes also agree on the order of a table whose keys are tables.
+// The same sequence of allocations gives the same layout, so all nodes agree on when a script runs
+// out of memory. The range lies at a random address whose low 32 bits are always the same. Lua
+// hashes only those bits of a pointer, so nodes also agree on the order of a table whose keys are
+// tables.
 #pragma once
 
 #include <array>
@@ -14,12 +15,12 @@
 
 namespace kiwi::lua {
 
-// The reason for ending a script in a way that it cannot catch.
+// The reason for stopping a script. Unlike a Lua error, a stop cannot be caught by the script.
 enum class Stop : uint8_t {
   kNone,
-  kBudget,     // the work budget is used up
-  kKilled,     // SCRIPT KILL or FUNCTION KILL
-  kAbandoned,  // the host will rerun the script in another mode
+  kBudget,     // The work budget is used up.
+  kKilled,     // By SCRIPT KILL or FUNCTION KILL.
+  kAbandoned,  // The host will run the script again, for example through the log.
 };
 
 // The allocator's state. Stored at the start of the range, and so part of each image.
@@ -56,8 +57,8 @@ class Heap {
   bool valid() const { return state_ != nullptr; }  // false if the mapping failed
   HeapState& state() { return *state_; }
 
-  // Returns the highest use of the range so far. Restore resets it to the value that was saved in
-  // the image.
+  // Returns the peak use of the range so far. Restore resets it to the value that was saved in the
+  // image.
   size_t peak_bytes() const;
 
   std::string TakeImage() const;

@@ -1,4 +1,5 @@
-// The interface through which a script reaches the server. Implemented in src/commands/scripting.
+// The interface through which a script reaches the server. ScriptHost (../script_host.h) implements
+// it.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +28,7 @@ class Host {
   virtual std::optional<bool> MayCall(Args args) = 0;
   // Implements redis.log. `level` is 0 for debug, 1 for verbose, 2 for notice and 3 for warning.
   virtual void Log(int level, std::string_view text) = 0;
-  // Called about every ten thousand instructions. Any result but kNone ends the script, so a
+  // Called about every 8,000 instructions. Any result other than kNone ends the script, so a
   // replicated run must always return kNone.
   virtual Stop Poll() = 0;
 };

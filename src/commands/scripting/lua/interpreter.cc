@@ -48,7 +48,7 @@ void OnHook(lua_State* L, lua_Debug*) {
   if (heap.stop != Stop::kNone || heap.budget < 0) RaiseStop(L);
 }
 
-// Pops the top value into a field of the table at index 1. No metamethod of a script runs.
+// Pops the top value into a field of the table at index 1, without running any metamethod.
 void SetErrorField(lua_State* L, const char* name) {
   lua_pushstring(L, name);
   lua_insert(L, -2);
@@ -132,7 +132,7 @@ void SetKeysAndArgs(lua_State* L, Args keys, Args args) {
   lua_pop(L, 1);
 }
 
-// Runs `task` in protected mode. Returns false if it raised an error.
+// Runs `task` in Lua's protected mode. Returns false if it raised an error.
 template <typename Task>
 bool RunProtected(lua_State* L, Task task) {
   const RunningState running(L);

@@ -1,7 +1,7 @@
 // Runs scripts and functions in a Lua 5.1 sandbox. Each call starts from identical memory: an image
-// of the fresh interpreter with the compiled program (heap.h). So nothing survives a call, all
-// nodes get the same results, and a call costs a copy of some ten kilobytes instead of a new
-// interpreter.
+// of the fresh interpreter with the compiled program (heap.h). So no Lua state survives a call, and
+// all nodes get the same results. Restoring the image copies about ten kilobytes, which is far
+// cheaper than creating a new interpreter.
 #pragma once
 
 #include <cstdint>
@@ -43,9 +43,9 @@ struct ScriptCall {
 
 struct CallResult {
   bool compiled = true;
-  Stop stop = Stop::kNone;  // kAbandoned: there is no reply
-  int64_t work = 0;         // part of the budget that was used
-  size_t heap_bytes = 0;    // peak use of Heap::kBytes
+  Stop stop = Stop::kNone;  // There is no reply if this is kAbandoned.
+  int64_t work = 0;         // the part of the budget that was used
+  size_t heap_bytes = 0;    // peak use of the heap, at most Heap::kBytes
 };
 
 // A Lua state with a cache of compiled programs. Not thread-safe; see InterpreterLease.
@@ -53,9 +53,9 @@ class Interpreter {
  public:
   // Approximate memory of a fresh interpreter.
   static constexpr size_t kFreshBytes = 16 << 10;
-  // Work limits, in VM instructions, on which all nodes must agree. kBudget, about five seconds,
-  // bounds the estimated work of compiling (CompileWork). kLoadBudget bounds the metered work of
-  // Load, such as running a library's body.
+  // Work limits, in VM instructions, which must be the same on all nodes. kBudget (about five
+  // seconds) bounds the estimated work of compiling (CompileWork). kLoadBudget bounds the metered
+  // work of Load, such as running a library's body.
   static constexpr int64_t kBudget = 1'000'000'000;
   static constexpr int64_t kLoadBudget = 100'000'000;
 
@@ -74,7 +74,7 @@ class Interpreter {
   CallResult Call(const Program& program, const ScriptCall& call, Host& host,
                   resp::ReplyWriter& reply);
 
-  // Memory of compiled programs.
+  // The memory that the cached images of compiled programs take.
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:

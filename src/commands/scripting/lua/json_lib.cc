@@ -1,5 +1,6 @@
-// The module `cjson`, with the options and error texts of lua-cjson 2.1. It is reimplemented
-// because the original allocates outside the interpreter, and exits the process when out of memory.
+// The module `cjson`, with the options and error texts of lua-cjson 2.1. Kiwi reimplements it
+// because the original allocates outside the interpreter's heap, and exits the process when it runs
+// out of memory.
 #include <algorithm>
 #include <array>
 #include <cmath>

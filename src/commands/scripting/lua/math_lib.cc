@@ -1,6 +1,7 @@
-// The library `math` and the operator ^. The last bit of the C library's powers, logarithms and
-// trigonometric functions depends on its version and on the processor, so MPFR computes them,
-// correctly rounded. The other functions are exact everywhere, and stay Lua's own.
+// The library `math` and the operator ^. In the C library, the last bit of powers, logarithms and
+// trigonometric functions depends on the library's version and on the processor, so nodes could
+// diverge. MPFR computes them instead, correctly rounded. The other functions are exact everywhere,
+// so Lua's own are used.
 #include <mpfr.h>
 
 #include <cmath>
@@ -130,7 +131,7 @@ int RandomNumber(lua_State* L) {
 
 int SeedRandom(lua_State* L) {
   const uint64_t seed = static_cast<uint32_t>(luaL_checkinteger(L, 1));
-  RunOf(L).random_state = (seed << 16) | 0x330E;  // srand48 seeds in this way.
+  RunOf(L).random_state = (seed << 16) | 0x330E;  // The same formula as srand48.
   return 0;
 }
 

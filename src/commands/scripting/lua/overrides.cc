@@ -1,7 +1,10 @@
-// Replaces a few functions inside the Lua library, where Lua offers no hook: the operator ^, number
-// conversions, weak tables, the string hash, and charges for work that counts as no instruction.
-// The linker redirects the calls (--wrap in src/CMakeLists.txt). See
-// docs/decisions/051-no-layout-in-results.md.
+// Replaces functions inside the Lua library for which Lua offers no hook. The linker redirects the
+// calls (--wrap in src/CMakeLists.txt). See docs/decisions/051-no-layout-in-results.md.
+//
+// Some replacements make results equal on all nodes: the operator ^, number conversions, string
+// comparison and weak tables. One refuses bytecode, and one hashes long strings in full. The rest
+// protect the budget. Lua's count hook treats all instructions alike, although a single one may
+// compare huge strings or rehash a huge table, so these wrappers charge for that extra work.
 #include <climits>
 #include <cstdarg>
 #include <cstdio>
@@ -146,8 +149,8 @@ namespace {
 
 const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
 
-// Returns null for the interpreter that holds Lua's own libraries (sandbox.cc), which has no
-// budget.
+// Returns the heap of `L`. Returns null if `L` is null, or is the interpreter that holds Lua's own
+// libraries (sandbox.cc), which has no budget.
 HeapState* FindHeap(lua_State* L) {
   if (L == nullptr) return nullptr;
   const Global& global = *StateOf(L).global;
@@ -305,9 +308,9 @@ void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
   return LuaParse(L, input, buffer, name);
 }
 
-// Looks up a metamethod. Charges each lookup, because one instruction may follow a chain of a
-// hundred metatables. Hides
-// __mode, which disables weak tables, because they would reveal when the collector has run.
+// Looks up a metamethod. Charges for each lookup, because one instruction may follow a chain of a
+// hundred metatables. Also disables weak tables by hiding __mode, because they would reveal when
+// the collector has run.
 const Value* Metafield(Table* metatable, int event, void* name) {
   constexpr int kModeEvent = 3;  // TM_MODE
   if (event == kModeEvent) return nullptr;
@@ -318,7 +321,7 @@ const Value* Metafield(Table* metatable, int event, void* name) {
 // Finds or creates the interned copy of a string. Charges for its length, and for each collision in
 // its hash bucket.
 void* Intern(lua_State* L, const char* bytes, size_t size) {
-  constexpr uint8_t kWhites = 3;  // The collector's two colours for unmarked objects.
+  constexpr uint8_t kWhites = 3;  // The collector's two colors for unmarked objects.
   Global& global = *StateOf(L).global;
   const std::string_view text(bytes, size);
   const uint32_t hash = HashString(L, text);
@@ -330,7 +333,8 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   }
   Pay(L, static_cast<int64_t>(passed + size / 32));
   if (string != nullptr) {
-    // A string with the old white is dead but not yet freed. Flip its colour to revive it.
+    // A string that has the previous cycle's white is dead but not yet freed. Flip its color to
+    // revive it.
     if ((string->marks & ~global.current_white & kWhites) != 0) string->marks ^= kWhites;
     return string;
   }

@@ -146,7 +146,7 @@ int ErrorReply(lua_State* L) {
   if (text.starts_with('-')) text.remove_prefix(1);
   text = UpToNul(text);
   text = text.substr(0, text.find_last_not_of("\r\n") + 1);
-  // A single word has no error code, so add one.
+  // A message of a single word has no error code, so add one.
   if (text.find(' ') != std::string_view::npos) return ReplyTable(L, "err", text);
   return ReplyTable(L, "err", "ERR " + std::string(text));
 }

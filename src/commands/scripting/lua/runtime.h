@@ -1,4 +1,4 @@
-// Internals of script/, shared by the interpreter and the sandbox's libraries. Lua is linked as
+// Internals of this folder, shared by the interpreter and the sandbox's libraries. Lua is built as
 // C++, so its errors are exceptions and destructors run.
 #pragma once
 
@@ -20,20 +20,20 @@ struct lua_State;
 
 namespace kiwi::lua {
 
-// Instructions between two calls of the hook that charges them.
+// The number of VM instructions between two calls of the hook that charges for them.
 inline constexpr int kHookInstructions = 1000;
 
 // The work of printing one number.
 inline constexpr int64_t kNumberTextWork = 40;
 
-// A call of a script, or the load of a library.
+// The state of one script call, or of loading one library.
 struct Run {
   Host* host = nullptr;
   uint64_t random_state = 0;                   // math.random uses the low 48 bits
   int resp_version = 2;                        // for the replies that the script sees
   std::vector<Function>* registers = nullptr;  // set while a library is loading
-  uint32_t hooks = 0;                          // number of count hooks so far
-  size_t held_bytes = 0;                       // in all HeldBuffers
+  uint32_t hooks = 0;                          // number of times that the count hook has run
+  size_t held_bytes = 0;                       // total size of all HeldBuffers
 };
 
 inline HeapState& HeapOf(lua_State* L) {
@@ -65,12 +65,12 @@ class HeldBuffer {
 [[noreturn]] void RaiseStop(lua_State* L);
 // Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
-// Returns the most work that compiling the text takes.
+// Returns an upper bound for the work of compiling the text.
 int64_t CompileWork(std::string_view text);
-// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script must end,
-// raises the stop again instead, so that scripts cannot catch it. Call it before reading the stack:
-// after catching a foreign exception such as a stop, Lua leaves an uninitialized slot in place of
-// the error.
+// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script has been
+// stopped, raises the stop again instead, so that scripts cannot catch it. Call this before reading
+// the stack: when Lua catches an exception that is not its own, such as a stop, it leaves an
+// uninitialized slot in place of the error.
 inline int PassStop(lua_State* L, int status) {
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
@@ -121,8 +121,8 @@ enum Slot : int {
 inline void PushSlot(lua_State* L, Slot slot) { lua_rawgeti(L, LUA_REGISTRYINDEX, slot); }
 inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX, slot); }
 
-// Replaces the table on the top of the stack by a view, which reads through to it and refuses
-// changes.
+// Replaces the table on top of the stack with a read-only view: a proxy that forwards reads to the
+// table and refuses writes.
 void Protect(lua_State* L);
 // If the value at `index` is a view made by Protect, pushes the underlying table and returns true.
 // That table is writable, so it must never reach a script.
@@ -152,7 +152,7 @@ void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string
 std::span<const Member> BaseMembers();   // the global functions
 std::span<const Member> RedisMembers();  // the fields of `redis`
 
-// The libraries. Each leaves its table on the stack.
+// Each of these creates one library and leaves its table on the stack.
 void OpenString(lua_State* L);
 void OpenMath(lua_State* L);
 void OpenBit(lua_State* L);
@@ -167,14 +167,15 @@ lua_CFunction StandardFunction(std::string_view library, std::string_view name);
 void PushStandard(lua_State* L, std::string_view library, std::string_view name);
 void OpenStandard(lua_State* L, std::string_view library);  // pushes a table of all members
 
-// Sets functions in the table on the top of the stack.
+// Adds `functions` to the table on top of the stack.
 inline void SetFunctions(lua_State* L, const luaL_Reg* functions) {
   luaL_register(L, nullptr, functions);
 }
 
 // --- overrides.cc ---
 
-// Marks `L` as this thread's running interpreter for the scope, so that overrides.cc can charge it.
+// Marks `L` as this thread's running interpreter for the current scope, so that overrides.cc can
+// charge work to it.
 class RunningState {
  public:
   explicit RunningState(lua_State* L);

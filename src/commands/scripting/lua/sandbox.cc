@@ -113,7 +113,7 @@ int MissingGlobal(lua_State* L) {
 // Implements __index(table, name): creates the named member, stores it and pushes it. Returns
 // false for an unknown name.
 bool MakeMember(lua_State* L, std::span<const Member> members) {
-  constexpr int64_t kMostWork = 1000;  // upper bound for creating a library
+  constexpr int64_t kMostWork = 1000;  // upper bound for the work of creating a library
   if (lua_type(L, 2) != LUA_TSTRING) return false;
   const std::string_view name = StringAt(L, 2);
   for (const Member& member : members) {
@@ -201,7 +201,7 @@ int FindGlobal(lua_State* L) {
   return MakeMember(L, BaseMembers()) || MakeMember(L, kLibraries) ? 1 : MissingGlobal(L);
 }
 
-// The __index of strings until the table `string` is created.
+// Serves as the __index metamethod of strings until the table `string` has been created.
 int FindMethod(lua_State* L) {
   lua_settop(L, 2);
   PushSlot(L, kGlobals);

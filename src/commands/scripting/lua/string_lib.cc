@@ -338,9 +338,9 @@ size_t PatternMatch::MatchBackReference(size_t s, char digit) {
 
 // --- string.format ---
 //
-// Lua's own version casts numbers to integers, and the result for one out of range depends on the
-// processor: `%x` of -1 is ffffffffffffffff on x86-64, and 0 on ARM. This version gives the result
-// of x86-64 everywhere.
+// Lua's own version casts numbers to integers, and the result of an out-of-range cast depends on
+// the processor: `%x` of -1 is ffffffffffffffff on x86-64, and 0 on ARM. This version gives the
+// x86-64 result everywhere.
 
 // Consumes the flags, width and precision of a conversion, and returns them with a leading %.
 std::string TakeModifiers(lua_State* L, std::string_view* format) {
@@ -368,7 +368,7 @@ std::string TakeModifiers(lua_State* L, std::string_view* format) {
 // Appends `value`, printed with a printf conversion. As in Lua, the text ends at its first NUL.
 template <typename Value>
 void AppendPrinted(const std::string& conversion, Value value, std::string* out) {
-  std::array<char, 512> text;  // The longest text is that of 1e308 by %99.99f.
+  std::array<char, 512> text;  // Fits the longest result: 1e308 printed with %99.99f.
   std::snprintf(text.data(), text.size(), conversion.c_str(), value);
   out->append(text.data());
 }

@@ -21,7 +21,7 @@ class Format {
   struct Option {
     char kind = '\0';  // one of "biufdcsx"; b is a signed integer, u an unsigned one
     size_t size = 0;
-    bool has_size = true;  // false: as many bytes as the string has (s, c0)
+    bool has_size = true;  // If false, the size is that of the string (s, c0).
   };
   // Returns false at the end. Byte order and alignment options are consumed along the way.
   bool Next(Option* option);

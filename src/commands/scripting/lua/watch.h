@@ -1,5 +1,5 @@
-// Tracks scripts that run longer than busy-reply-threshold. Meanwhile clients get BUSY, and SCRIPT
-// KILL or FUNCTION KILL can end them. Thread-safe.
+// Tracks scripts that run longer than busy-reply-threshold. While such a script runs, clients get
+// BUSY, and SCRIPT KILL or FUNCTION KILL can end it unless it is replicated. Thread-safe.
 #pragma once
 
 #include <atomic>

@@ -21,7 +21,7 @@ class GrowthTest : public CommandTest {
     const auto before = static_cast<int64_t>(keyspace().memory_bytes());
     RunArgs(words);
     const int64_t added = static_cast<int64_t>(keyspace().memory_bytes()) - before;
-    // Tables grow by steps, and blobs by pieces.
+    // Hash tables and large strings grow in steps, so allow some slack.
     constexpr int64_t kSlack = 300 << 10;
     EXPECT_LE(added, static_cast<int64_t>(by_keys) + kSlack + ahead) << words[0];
     EXPECT_LE(by_keys, by_arguments) << words[0];

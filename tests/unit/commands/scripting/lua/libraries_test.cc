@@ -73,7 +73,7 @@ TEST_F(LibrariesTest, MathsIsCorrectlyRounded) {
             "1024 0.001 -8 1 inf nan inf 4.9406564584125e-324 3 1.2157665459057e+19");
   EXPECT_EQ(Eval("math.log10(1000), math.log(0), math.exp(1e300), math.atan2(-1, 0), math.acos(2)"),
             "3 -inf inf -1.5707963267949 nan");
-  // The C library of Debian 12 misses these by one bit.
+  // The C library of Debian 12 is off by one bit for these arguments.
   EXPECT_EQ(Eval("string.format('%.17g %.17g %.17g', math.log10(11), math.sinh(2), 893^0.3)"),
             "1.0413926851582251 3.6268604078470186 7.6781295879539595");
 }

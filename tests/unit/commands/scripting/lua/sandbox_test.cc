@@ -229,8 +229,8 @@ TEST_F(SandboxTest, NanHasNoSign) {
             "nannan");
 }
 
-// Nodes with different figures stop a script at different writes. A change of the figures after a
-// release needs a feature level, or a release note that writing scripts must pause during the
+// Nodes that disagree on these figures would stop a script at different writes. Changing them after
+// a release needs a feature level, or a release note that writing scripts must pause during the
 // upgrade.
 TEST_F(SandboxTest, WorkAndMemoryArePinned) {
   struct Pinned {
@@ -260,7 +260,8 @@ TEST_F(SandboxTest, WorkAndMemoryArePinned) {
   }
 }
 
-// Each interpreter lies at another random address. The remark on WorkAndMemoryArePinned applies.
+// Each interpreter lies at a different random address, which must not affect the order. Changing
+// the order after a release needs the same care as changing WorkAndMemoryArePinned.
 TEST_F(SandboxTest, OrderOfTableKeysIsPinned) {
   EXPECT_EQ(Text("local t, s = {}, '' for i = 1, 20 do t[{}] = i end "
                  "for _, i in pairs(t) do s = s .. i .. ' ' end return s"),
