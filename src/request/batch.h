@@ -1,35 +1,114 @@
 // A batch carries the requests of one connection through the server. Each connection reuses one
 // Batch object, so it has at most one batch in flight.
 //
-// A batch has one owner at a time, and only the owner touches it:
-//
-//   - The session owns it on its loop, to parse the requests and later to send the replies.
-//   - The priority channel owns it from Dispatcher::Submit or Resume until a thread calls Run.
-//   - The batch runner owns it on that thread for one pass.
-//   - The node owns it from Propose until the writes of the pass are committed or have failed.
-//   - The applier owns it while it applies those writes.
-//   - Node::AwaitRead, BlockedClients, ReplicaWaits or SlotWaits owns it while a request waits,
-//     until Resume.
-//
-// An owner must not touch the batch after handing it on, because another thread may own it already.
+// --- passes ---
 //
 // A batch is executed in passes. A pass goes through the requests in order. It answers a request at
 // once if it can, and encodes writes for the log. A short read that follows a write of the same
 // pass is "attached": the applier runs it at that write's log position. A short script that cannot
-// write is attached too.
+// write is attached too. The replies of a pass are sent before the next pass begins.
+//
+// A pass ends before the last request if, for example:
+//   - A slow request must see the pass's writes.
+//   - The replies have grown too large.
+//   - A read finds a key that has expired since the last entry (keyspace/due_keys.h). The read
+//     runs in the next pass, after the key is deleted.
 //
 // No other client's write can come between the requests of a pass. So a WATCH that follows a write
 // is "elided": it registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or
 // UNWATCH without another write. Otherwise the pass is rewound to end before the WATCH, and the
 // next pass runs the WATCH normally.
 //
-// A pass also ends in these cases:
-//   - A slow request must see the pass's writes.
-//   - The replies have grown too large.
-//   - A read finds a key that has expired since the last entry (keyspace/due_keys.h). The read
-//     runs in the next pass, after the key is deleted.
-// If a read on a net loop finds its stripes locked, the batch moves to a worker and the pass
-// continues there. The replies of a pass are sent before the next pass begins.
+// --- states ---
+//
+// A batch has one owner at a time, and only the owner may touch it. No field stores the state; it
+// follows from who the owner is. After handing the batch on, the old owner must not touch it,
+// because another thread may be running it already. One trip from IDLE back to IDLE is a pass.
+// Below, a function that is named without a class belongs to BatchRunner.
+//
+//     +-----------------> IDLE ----- Session::Submit, during CLIENT PAUSE -----> PAUSED
+//     |                    |                                                       |
+//     |                    | Session::Submit                     Session::Resubmit |
+//     |                    |<------------------------------------------------------+
+//     | Session::          v
+//     | RunOnLoop        QUEUED <-------------- Dispatcher::Resume ---------------+
+//     |                    |                                                      |
+//     |                    | ClientBatch::Run                                     |
+//     |        Complete    v                                                      |
+//  RETURNING <--------- RUNNING ------- RunPass, if a request must wait ------> PARKED
+//     ^                    |                                                     |  ^
+//     |                    | Propose                                             |  |
+//     |                    v                                                     |  |
+//     +--- OnFailed --- PROPOSED <------- RunWoken, for a blocked client --------+  |
+//     |                    |  ^                                                     |
+//     |          Applier:: |  | OnSkipped, if the guard has failed                  |
+//     |         ApplyBatch v  |                                                     |
+//     +--- OnApplied -- APPLYING -- OnApplied, if a blocking command found nothing -+
+//     |                    |
+//     |                    | OnApplied, if the writes have woken blocked clients
+//     |                    v
+//     +--- Complete ----- HELD
+//
+//   state      owner                 thread
+//   IDLE       the session           The session's loop, which sends replies and parses requests.
+//   PAUSED     the session           The session's loop.
+//   QUEUED     the priority channel  None. The batch may have to wait for room in its queue.
+//   RUNNING    the batch runner      A worker, or any net loop if the batch is fast.
+//   PARKED     one of these:         None. The batch waits for:
+//                Node::AwaitRead       this node's data to become fresh enough
+//                BlockedClients        a key, as in BLPOP
+//                ReplicaWaits          other nodes, as in WAIT
+//                SlotWaits             the end of a slot's handover
+//                Upload                its large arguments to be logged
+//   PROPOSED   the Raft node         None. If the proposal fails, OnFailed runs on any thread.
+//   APPLYING   the applier           The holder of the apply lock, which may change midway.
+//   HELD       Pass::held_reply      None. The last woken client to finish releases the batch.
+//   RETURNING  the session's loop    None. The batch is in the loop's task queue. It skips this
+//                                    state if Complete already runs on that loop.
+//
+// The diagram leaves out these less common transitions:
+//
+//   RUNNING  -> QUEUED     RunPass, if a request needs a worker (Step::kMoveToWorker).
+//   RUNNING  -> QUEUED     Complete, if a worker must first write deferred replies. The same detour
+//                          applies to all other arrows into RETURNING.
+//   PARKED   -> RETURNING  RunWoken, if it rejects the command.
+//   APPLYING -> PARKED     OnSkipped, if a slot is being handed over (Pass::skipped).
+//   APPLYING -> QUEUED     OnApplied or OnSkipped, if a blocking command must start over.
+//   PROPOSED -> QUEUED     OnFailed, if no leader has taken the command of a blocked client.
+//   QUEUED   -> IDLE       Dispatcher::Withdraw, if the client leaves while its queue is full.
+//   PARKED   -> IDLE       BlockedClients::Withdraw, if a blocked client moves to another loop.
+//   PAUSED   -> IDLE       Session::LeavePause, if the client leaves or moves to another loop.
+//
+// Unless its records were skipped, a batch has no unapplied writes when it is parked or moves to a
+// worker. So RunPass can simply call Batch::BeginPass again and continue at `pass.next`. The
+// replies so far stay in `outcome`.
+//
+// --- when the fields are meaningful ---
+//
+//   requests, trace_id     From Session::Pump until Batch::Reset, which precedes the next parsing.
+//   span                   From Session::Pump until the last reply is sent.
+//   submission             From Session::Submit until Session::RunOnLoop.
+//   watched                Like `submission`, but it stays with the session's loop in every state.
+//   pass.begin, next       Always. The requests before `begin` have been answered.
+//   pass.encoded, side,    Built in RUNNING or by RunWoken, and read in PROPOSED and APPLYING.
+//     removals, slow       They are stale afterwards, until Batch::BeginPass clears them.
+//   pass.user_digest,      As long as `encoded`, whose guard they describe. Reads and SlotWaits
+//     slots_version        also compare `slots_version` with the current version.
+//   pass.attached_reads,   RUNNING only.
+//     small_calls, small_end
+//   pass.applied,          APPLYING only.
+//     found_nothing, retry_keys
+//   pass.timer             RUNNING and APPLYING, each of which restarts it.
+//   pass.skipped           PARKED in SlotWaits, and QUEUED after that. RunPass then proposes the
+//                          same requests again instead of beginning a pass.
+//   pass.reservation       From RUNNING until Complete, or until a blocking command starts over.
+//   pass.held_reply        APPLYING for the writer; PROPOSED and APPLYING for a woken client.
+//   pass.needs_worker      Across passes, until Batch::Reset. So are the later fields of Pass,
+//                          except that `awaited_replicas` ends with its WAIT.
+//   wait                   From BlockingController::AwaitKeys until its request is answered.
+//   large_args             From BeginUpload until its request is answered.
+//   outcome                Filled in RUNNING and APPLYING or by OnFailed, and sent in IDLE.
+//                          While `deferred` is pending, a trip only writes more of that reply.
 #pragma once
 
 #include <array>
@@ -90,10 +169,10 @@ struct Request {
   uint8_t resp_version = 2;      // The session's protocol version at execution.
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
   bool expiry_proposed = false;  // The read has already proposed to delete its expired keys.
-  uint8_t expiry_failures = 0;   // How often a leader change has lost that proposal.
+  uint8_t expiry_failures = 0;   // How often that proposal was lost in a leader change.
   bool suppression_decided = false;
   bool tracking_decided = false;
-  bool reported = false;       // The statistics already count this WATCH or MULTI.
+  bool reported = false;       // The statistics have counted this WATCH or MULTI.
   bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool on_replica = false;     // See Placement::on_replica.
@@ -135,8 +214,8 @@ class Requests {
   void TakeInput(net::Connection& connection, size_t size);
 
   // --- for the owner of the batch ---
-  // Replaces an argument without copying `text`, which must live as long as the requests (see
-  // Keep).
+  // Does not copy `text`, which must live as long as the requests. Keep gives a string that
+  // lifetime.
   void ReplaceArg(const Request& request, size_t index, std::string_view text) {
     args_[request.first_arg + index] = text;
   }
@@ -151,9 +230,8 @@ class Requests {
     return {args_.data() + request.first_arg, request.arg_count};
   }
   size_t bytes_held() const { return input_bytes_; }
-  scheduler::Priority priority() const {
-    return priority_;
-  }  // All requests have the same priority.
+  // All requests of a batch have the same priority.
+  scheduler::Priority priority() const { return priority_; }
   // Returns true if the requests must not run on a net loop.
   bool slow() const { return slow_; }
   // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
@@ -225,8 +303,8 @@ inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
   return user_digest + slots_version;
 }
 
-// The batch runner's next move. After any step but kDone, the request at `Pass::next` runs again
-// from its start.
+// Tells the batch runner what to do after a request. After any step but kDone, the request at
+// `Pass::next` runs again from its start.
 enum class Step : uint8_t {
   kDone,          // The request is answered, or the applier will answer it.
   kEndPass,       // The pass's writes must be applied and its replies sent first.
@@ -237,13 +315,14 @@ enum class Step : uint8_t {
   kBlocked,       // The client waits, and another thread may own the batch already.
 };
 
-// The grounds on which a batch may read on this node. kNone: no grounds yet. kWeak: the connection
-// accepts stale data. kQuorum and kLease: a quorum or the leader's lease proves that the reads see
-// all acknowledged writes.
+// Why a batch may read this node's data:
+//   kNone            It may not read yet.
+//   kWeak            The connection accepts stale data.
+//   kQuorum, kLease  A quorum or the leader's lease proves that it sees all acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 
-// The state of a wait for the confirmation of a provisional login. The batch goes on unconfirmed if
-// the wait fails.
+// The state of a wait for the confirmation of a provisional login. If the wait fails, the batch
+// continues with the login unconfirmed (admission.h).
 enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
 
 // The timing and circuit breaker state of one pass, set when the session submits it.
@@ -270,9 +349,8 @@ struct Pass {
   bool slow = false;       // Applying the pass may take long.
   // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // Set by the applier if the pop of a woken client replied with an error, perhaps because one of
-  // its keys has changed its type. The command then checks all its keys again, before it fails or
-  // blocks again.
+  // Set by the applier if a woken client's pop failed, perhaps because a key has changed its type.
+  // The command then checks all its keys again before it fails or blocks.
   bool retry_keys = false;
   std::string encoded;       // The records for the log.
   std::string side;          // Replies that must wait for those of earlier writes.
@@ -280,7 +358,7 @@ struct Pass {
   // The version of the slot states before the first request was admitted. All nodes skip the pass's
   // records if the version has changed by the time they are applied.
   uint64_t slots_version = 0;
-  bool skipped = false;  // The raft::Guard failed, so the records must be proposed again.
+  bool skipped = false;  // The guard failed, so the records must be proposed again.
   // Expired keys that the last records of the pass remove before the next request runs.
   std::vector<Removal> removals;
   // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
@@ -290,8 +368,8 @@ struct Pass {
     uint64_t left = 0;
     uint64_t growth = 0;
     uint64_t overshoot = 0;   // How far the writes may exceed maxmemory.
-    bool awaited = false;     // The pass only waits for memory for the next request.
-    bool incomplete = false;  // A script of the pass may add more than the pass has taken.
+    bool awaited = false;     // The next request waits for memory until this pass ends.
+    bool incomplete = false;  // A script of the pass may add more than was reserved.
   };
   Reservation reservation;
   LapTimer timer;
@@ -308,7 +386,7 @@ struct Pass {
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
   bool met_handover = false;      // A request has had to wait for its slot.
-  uint64_t given_up_slots_version = 0;  // The slots_version at which a slot wait has given up.
+  uint64_t given_up_slots_version = 0;  // The slots_version of the last failed slot wait.
 
   bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
@@ -324,18 +402,18 @@ struct PassOutcome {
   PassTimes times;  // Complete only if `sampled`; a timed or traced pass sets at least `dequeued`.
 };
 
-// The channel and the node call a batch through its virtual functions. ClientBatch implements them
-// (batch_runner.h), so that this header does not depend on the batch runner.
+// The priority channel and the Raft node call a batch through its virtual functions. ClientBatch
+// implements them (batch_runner.h), so that this header does not depend on the batch runner.
 class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWaiter {
  public:
-  // `on_return` runs on the session's loop after each pass, and takes the batch back.
+  // `on_return` runs on the session's loop after each pass, and hands the batch to the session.
   Batch(SessionState* session, net::LoopTask* on_return)
       : session_(*session), on_return_(*on_return) {}
 
   Requests requests;
   TraceId trace_id;      // Null unless the batch is traced or sampled for a span.
   Span* span = nullptr;  // Null unless the batch has a span, which BatchTracer owns.
-  WatchedBatch watched;  // Belongs to the loop, even while another thread owns the batch.
+  WatchedBatch watched;  // The batch's link in the circuit breaker's watch list.
   Submission submission;
   Pass pass;
   BlockedWait wait;  // The wait of the next request, if it blocks.
@@ -355,8 +433,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Returns the buffer for the pass's next record. The records begin with a guard for the session's
   // user.
   std::string* NextRecord();
-  // Discards the records and writes a new guard, which demands `user_digest` and the pass's version
-  // of the slot states.
+  // Discards the records and writes a new guard. The guard holds only while the user's digest is
+  // `user_digest` and the slot states have the pass's version.
   void BeginRecords(uint64_t user_digest);
   // Appends the records for `pass.removals`.
   void AppendRemovals();

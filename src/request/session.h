@@ -1,10 +1,9 @@
 // A session serves one client connection. It parses the input into a batch, submits the batch to
 // the dispatcher, and sends the replies when the batch returns.
 //
-// A batch goes through OnInput, Pump, Submit and then RunOnLoop, which sends the replies and calls
-// Pump again. While the batch is in flight, the session only buffers input, and SessionState
-// belongs to the batch's owner (batch.h). So a close or a move to another loop must wait until the
-// batch is back.
+// While the batch is in flight, the session only buffers input, and SessionState belongs to the
+// batch's owner (see the states in batch.h). So the session cannot be deleted or move to another
+// loop until the batch is back.
 #pragma once
 
 #include <cstdint>
@@ -116,14 +115,14 @@ class Session final : public net::Connection::Handler,
   resp::RequestParser parser_;
   std::string protocol_error_;
   bool parse_failed_ = false;
-  bool in_flight_ = false;  // The batch is queued or executing.
+  bool in_flight_ = false;  // The batch is in any state but IDLE (batch.h).
   bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
-  scheduler::WaitId channel_wait_id_ =
-      scheduler::kDidNotWait;  // Set if the pass found its queue full.
-  bool move_wanted_ = false;   // The session moves to another loop after the pass.
-  bool moving_ = false;        // The session is between two loops, and registered with neither.
-  bool holds_loop_ = false;    // The closed session keeps its loop alive until the batch returns.
+  // Set if the pass found its queue full.
+  scheduler::WaitId channel_wait_id_ = scheduler::kDidNotWait;
+  bool move_wanted_ = false;  // The session moves to another loop after the pass.
+  bool moving_ = false;       // The session is between two loops, and registered with neither.
+  bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
   int64_t over_soft_since_ms_ = 0;
   int64_t unread_since_ns_ = 0;  // The start of the wait for the client to read, or 0.
