@@ -85,8 +85,8 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
     if (!on_node.error.empty()) return on_node;
     placement.on_replica = on_node.on_replica;
   }
-  // A command that MULTI only queues passes for now. Its EXEC does any waiting, and reports any
-  // ClusterModeError.
+  // Inside MULTI, accept the command for now. EXEC will wait for the slot if necessary, and report
+  // any ClusterModeError.
   if (session.multi.Queues(command)) return {};
   if (const std::string_view error = ClusterModeError(command, args); !error.empty())
     return {.error = std::string(error)};
@@ -233,8 +233,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
     return Step::kAwaitRead;
   }
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
-  // While this flag is set, a change of the ACL user can close the connection. Confirming the login
-  // clears it.
+  // While kUnconfirmedAccess is set, a change of the ACL user can close the connection. Confirming
+  // the login clears it.
   batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
   // A change of users that came just before the flag was set has not closed this connection. In
   // that case, end the pass, so that the next one checks the login again.
@@ -428,8 +428,8 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Returns true if the slot map may be outdated, because the node has not caught up once since its
-// start.
+// Returns true if the slot map may be outdated, because the node has never caught up since it
+// started.
 bool Admission::MayLackSlotMap() const {
   return gate_->open() && !node_->ReadAllowed() &&
          !node_->FreshWithin(std::numeric_limits<int64_t>::max());
@@ -443,7 +443,7 @@ bool Admission::Serves(const Batch& batch) const {
 
 Step Admission::AwaitSlots(Batch& batch, Request& request) {
   Pass& pass = batch.pass;
-  // A blocked client goes on waiting for its keys, where its own timeout applies.
+  // A blocked client continues to wait for its keys, where its own timeout applies.
   if (batch.next_has_blocked()) return Step::kEndPass;
   if (pass.gave_up_on_slots())
     return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
@@ -525,16 +525,17 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   return recorder_->RejectVerbatim(batch, request, error);
 }
 
-// Returns true if this node's data are fresh enough for the batch's reads. All its requests arrived
-// before it began, so one proof by lease or quorum serves them all. ReadGrant::kWeak is not reused,
-// because CLIENT CONSISTENCY may change the connection's demands within the batch.
+// Returns true if this node's data are fresh enough for the batch's reads. All requests of a batch
+// arrived before it began to run, so one proof by lease or quorum covers them all. ReadGrant::kWeak
+// is not reused, because CLIENT CONSISTENCY may change the connection's demands within the batch.
 bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
   if (node_->ReadAllowed()) {
     batch.pass.read_grant = ReadGrant::kLease;
     return true;
   }
-  // A read whose deletion of expired keys was lost needs a leader to try again, whatever its bound.
+  // If the read's proposal to delete expired keys was lost, it needs a leader for the retry, even
+  // if it accepts stale data.
   if (request.expiry_failures > 0) return false;
   const commands::ReadConsistency wanted = batch.session().consistency();
   const bool allowed = wanted.level == commands::ReadLevel::kAny ||

@@ -28,9 +28,9 @@ namespace kiwi::request {
 // --- the state of the node ---
 //
 // ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis,
-// commands that need no data, such as INFO and RAFT.STATUS, still pass: those with the flag
-// `loading`, or, on a node that is fenced from its cluster, those with the flag `stale`. The
-// Authorizer may still refuse them.
+// commands that need no data, such as INFO and RAFT.STATUS, still pass. These are the commands with
+// the flag `loading`, or on a fenced node those with the flag `stale`. The Authorizer may still
+// refuse them.
 
 // The class is thread-safe.
 class ClientGate {
@@ -150,19 +150,19 @@ class Redirect {
 
 // --- users ---
 //
-// Decides whether a connection's user may run a command, although this node's users may be stale.
+// Decides whether a connection's user may run a command. This is harder than in Redis, because ACL
+// users are replicated through the log, so this node's copy of them may be stale.
 //
 // Every login is provisional at first, including the implicit one as the default user, and is
 // checked again whenever users change. It is confirmed once this node has seen all changes that
 // were acknowledged before it. Until then these rules apply:
 //
 // - Commands that reveal no data always run.
-// - Until the node has caught up after its start and its shard has checked in, only the recovery
-//   commands run besides those.
+// - Until the node has caught up after its start and its shard has checked in, the only other
+//   commands that run are those needed for recovery.
 // - After that, reads and writes run. A write is logged with a raft::Guard, so it is skipped if its
-// user has changed.
-//   A linearizable read confirms the login first. A read that accepts stale data shows only data
-//   from a log position at which the login was valid.
+//   user has changed. A linearizable read confirms the login first. A read that accepts stale data
+//   shows only data from a log position at which the login was valid.
 // - Other commands, including the recovery commands, wait for the confirmation. They run without it
 //   if the node is cut off or far behind, so that operators can still work on it.
 //
@@ -183,20 +183,19 @@ class Authorizer {
   // stays the default user. Returns kAwaitRead if the batch must wait for current users, or else
   // kDone.
   Step LogInByCertificate(Batch& batch);
-  // Confirms a provisional login if that needs no wait.
+  // Confirms a provisional login if that is possible without waiting.
   void ConfirmLogin(Batch& batch);
   // Delays a request, or rejects it, if it must not run while this node's ACL users may be stale
-  // (see the class comment). Call this after CheckLogin and CheckPermissions. Returns nullopt if
-  // the request may run.
+  // (see the rules above). Call this after CheckLogin and CheckPermissions. Returns nullopt if the
+  // request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
-  // The checks return the text of an error, or an empty string. Call CheckLogin first, because it
-  // updates the session's user.
+  // CheckLogin and CheckPermissions return the text of an error, or an empty string. Call
+  // CheckLogin first, because it updates the session's user.
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);
-  // Repeats CheckLogin and CheckPermissions for a command that was admitted before its user
-  // changed.
+  // Repeats CheckLogin and CheckPermissions for an admitted command whose user has changed.
   std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
                       int db);
 
@@ -217,8 +216,8 @@ class Authorizer {
 
 // --- admission ---
 
-// Each Admit method returns nullopt if the request may go on. Otherwise it returns the pass's next
-// step: the request has been rejected, or must run again later.
+// Each Admit method returns nullopt if the request may continue. Otherwise it returns the pass's
+// next step: the request has been rejected, or must run again later.
 //
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class Admission {
@@ -246,7 +245,8 @@ class Admission {
   std::optional<Step> Admit(Batch& batch, Request& request);
   // Checks that this node's data are as fresh as the connection demands.
   std::optional<Step> AdmitRead(Batch& batch, Request& request);
-  // Checks that this node takes writes. Admit does so too, but cannot know whether a script writes.
+  // Checks that this node accepts writes. Admit calls this too, but not for scripts, because it
+  // cannot know whether they write.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
   std::string_view WriteError(const Request& request, bool adds_data = true) const;
@@ -262,7 +262,7 @@ class Admission {
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
   uint64_t slots_version() const { return slots_.version(); }
-  // Returns true if this node has the data of a shard, but lacks the options to serve them.
+  // Returns true if this node holds a shard's data but is not configured to run as part of one.
   bool lacks_shard_options() const {
     return slots_.sharded() && (redirect_ == nullptr || !redirect_->knows_shards());
   }

@@ -128,8 +128,8 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
   if (progress_.index == 0 && path_ != nullptr) path_->pubsub.OnEntryApplied(entry.index);
-  if (CurrentLoop() == nullptr)
-    connection::PushQueue::Wake();  // A net loop does this at the end of its iteration.
+  // A net loop wakes the receivers of push messages at the end of its iteration.
+  if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
   return status;
 }
 
@@ -146,8 +146,8 @@ void Applier::WritePlantedKey() {
   planting_ = false;
 }
 
-// Advances the replicated clock to `time`. The clock never goes back, even if an entry is older
-// than its predecessor.
+// Advances the replicated clock to `time`. The clock never runs backwards, even if an entry is
+// older than its predecessor.
 void Applier::AdvanceClock(const raft::EntryTime& time) {
   clock_ = {.now_ms = std::max(clock_.now_ms, time.now_ms), .unix_offset_ms = time.unix_offset_ms};
 }
@@ -470,8 +470,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A blocking command that found nothing has no reply yet, so there is none to delay for woken
-    // clients.
+    // A blocking command that found nothing has no reply to delay for the clients that it woke.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
@@ -490,7 +489,7 @@ void Applier::ServeBlocked(Batch* cause) {
   for (Batch* const woken : path_->blocked.TakeServable()) runner_->RunWoken(*woken, cause);
 }
 
-// Prefetches the keys of requests from `first` on. Returns the first request that it left out.
+// Prefetches the keys of requests from `first` on. Returns the index of the first one not covered.
 size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   // Prefetching does not speed up a single lookup, unless a script has to start first.
   const Request& head = batch.requests[first];

@@ -45,8 +45,8 @@ struct Request;
 struct RequestPath;
 
 // Returns true if the records under `guard` take effect: the guard's user has not changed, and
-// neither have the slot states, if the guard demands a version of them. `slots_version` is the
-// current version of the slot states.
+// neither have the slot states, unless the guard accepts any. `slots_version` is the current
+// version of the slot states.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
 // Returns the number of command and transaction records in `records`.
@@ -64,7 +64,7 @@ class Applier final : public raft::StateMachine {
   // crashed or hung one of them (raft/node/poison_tracker.h). The callback may block.
   using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
-  // Lets the applier answer clients. Call this before the node starts. `path` is no constructor
+  // Lets the applier answer clients. Call this before the node starts. `path` is not a constructor
   // argument, because it needs the Raft node, which is created after the applier. It must outlive
   // every call.
   void Connect(RequestPath* path, OnPoisonSkip on_poison_skip);
@@ -101,8 +101,8 @@ class Applier final : public raft::StateMachine {
   bool ReserveMemory(uint64_t bytes) override;
   void ReleaseMemory(uint64_t bytes) override;
 
-  // For tests: makes only this node write a key while it applies one of the next entries. Any
-  // thread may call this.
+  // For tests: makes this node diverge, by writing an extra key while it applies one of the next
+  // entries. Any thread may call this.
   void PlantDivergence() { planting_ = true; }
 
  private:

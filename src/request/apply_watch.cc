@@ -38,8 +38,8 @@ std::array<struct sigaction, NSIG> g_previous_actions;
 
 int HangSignal() { return SIGRTMIN; }
 
-// Points to the watch while this thread applies an entry, so that no crash of another thread is
-// blamed on a command.
+// Points to the watch while this thread applies an entry. It is thread-local, so that a crash on
+// another thread is not blamed on the record.
 thread_local ApplyWatch* t_applying = nullptr;
 
 constexpr off_t kMarkFileBytes = 114;
@@ -100,7 +100,7 @@ class SignalStack {
  public:
   SignalStack() {
     stack_t present{};
-    // A sanitizer brings its own stack.
+    // Keep an existing signal stack, such as that of a sanitizer.
     if (sigaltstack(nullptr, &present) != 0 || (present.ss_flags & SS_DISABLE) == 0) return;
     bytes_ = std::make_unique_for_overwrite<char[]>(kBytes);
     const stack_t own{.ss_sp = bytes_.get(), .ss_flags = 0, .ss_size = kBytes};
@@ -170,7 +170,7 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
   static std::once_flag installed;
   std::call_once(installed, [] {
     void* frame = nullptr;
-    backtrace(&frame, 1);  // Loads a library now, which a signal handler must not do.
+    backtrace(&frame, 1);  // The first call loads a library, which is unsafe in a handler.
     struct sigaction action{};
     action.sa_sigaction = OnSignal;
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_RESTART;
@@ -187,14 +187,14 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     KIWI_LOG(kWarn, "cannot watch for commands that hang error=\"{}\"", s.message());
 }
 
-// --- The file ---
+// --- the mark file ---
 
 Status ApplyWatch::Store(const raft::MarkRule& rule) {
   if (dir_.empty()) return {};
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // If the mark could not be written, try to remove the file and carry on. A stale file could
+  // If the mark could not be written, try to remove the file and continue. A stale file could
   // falsely prove that a record was never applied, whereas a missing one only keeps this node from
   // skipping poison records.
   if (status.ok() || rule.idle.proof || !datadir::RemoveApplyMark(dir_).ok()) return status;
@@ -240,7 +240,7 @@ void ApplyWatch::Mark(const Sample& sample) {
   }
 }
 
-// --- The applying thread ---
+// --- the applying thread ---
 
 void ApplyWatch::BeginEntry(raft::LogIndex index, raft::Term term) {
   thread_local const ApplyingThread thread;
@@ -301,7 +301,7 @@ void ApplyWatch::Fail(const Sample& sample) {
   if (marked && restarts_) execv("/proc/self/exe", restart_argv_.data());
 }
 
-// --- The watching thread ---
+// --- the watchdog ---
 
 // Reads the applier's position without a lock. The result may mix the fields of two records, so the
 // watchdog acts only when two consecutive samples are equal.

@@ -1,5 +1,5 @@
-// Detects that the applier crashes or hangs in a record, stores a mark that names the record, and
-// restarts the process (raft/node/poison_tracker.h).
+// Detects a crash or a hang while the applier runs a record. It then writes a mark, which names the
+// record, to a file in the data directory, and restarts the process (raft/node/poison_tracker.h).
 //
 // The applier publishes its position with a few plain stores per record. If the applying thread
 // crashes, a signal handler reads the position and writes the mark. A watchdog thread samples the
@@ -34,7 +34,7 @@ namespace kiwi::request {
 
 class ApplyWatch {
  public:
-  // Node state that the watching thread samples.
+  // Node state that the watchdog samples.
   struct Probe {
     raft::LogIndex applied = 0;
     int64_t processor_ms_max = 0;    // More CPU time than any record within its budget needs.

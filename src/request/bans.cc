@@ -43,7 +43,8 @@ uint64_t HashCalls(LoggedCalls calls) {
   return hash;
 }
 
-// Only replies OK, because nodes act on _void earlier, when they scan the log ahead of the applier.
+// Applies _void, the logged decision to skip a poison record. Nothing is left to do here, because
+// nodes act on it earlier, when they scan the log ahead of the applier.
 void ApplyPoisonSkip(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {

@@ -35,7 +35,7 @@ class Bans {
   static constexpr size_t kCountMax = 64;
 
   Bans() = default;
-  // `text` is the record kBansRecord, or null.
+  // Decodes the bans from `text`, the value stored under kBansRecord, which may be null.
   explicit Bans(const keyspace::Records::Text& text);
   static auto Fields(auto& b) { return std::tie(b.poison_skipped_, b.bans_); }
 

@@ -156,8 +156,8 @@ Step Batch::LogWrite(Request& request) {
   return next_blocks() ? EndPassAfterRequest() : Step::kDone;
 }
 
-// Decides whether CLIENT REPLY drops the request's reply. Decides only once, even if the request
-// runs again, because each call of DropsReply uses up one skipped reply.
+// Decides whether CLIENT REPLY drops the request's reply. The decision is made only once, even if
+// the request runs again, because each call of DropsReply consumes a pending CLIENT REPLY SKIP.
 void Batch::DecideSuppression(Request& request) {
   if (std::exchange(request.suppression_decided, true)) return;
   const bool sends_messages =

@@ -71,9 +71,9 @@ void DecideTracking(SessionState& session, Request& request) {
   request.tracked = session.tracking().Decide(*request.command);
 }
 
-// Lets a read propose the deletion of its expired keys again, after a leader change has lost the
-// first proposal. Otherwise the read would return those keys. After kFailuresMax losses, the read
-// is refused.
+// Lets a read propose the deletion of its expired keys again, after the first proposal was lost in
+// a leader change. Otherwise the read would return those keys. After kFailuresMax lost proposals,
+// the read is refused.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty()) return;
@@ -455,8 +455,8 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
 }
 
 // Rejects a request of a skipped pass, and returns true, if its user has lost the permission or its
-// slot has moved away. If the slot has been frozen since MustAwaitSlots, the request stays, and the
-// pass is skipped once more.
+// slot has moved away. If the slot was frozen after MustAwaitSlots checked it, the request is not
+// rejected, and the pass is skipped once more.
 bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
   const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
                                                       batch.ArgsOf(request), request.db);
@@ -551,7 +551,6 @@ void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   if (held.get() != &batch) Complete(batch);
 }
 
-// Returns the batch to its session.
 void BatchRunner::Complete(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   path_.memory.Release(batch);

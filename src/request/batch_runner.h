@@ -12,8 +12,8 @@ namespace kiwi::request {
 
 struct RequestPath;
 
-// The runner has no state of its own, so any thread may use it. Each public method with a mutable
-// batch takes ownership of that batch.
+// The runner has no state of its own, so any thread may use it. Each public method that gets a
+// non-const batch takes ownership of it.
 class BatchRunner {
  public:
   // `path` must outlive every call.
@@ -63,7 +63,8 @@ class BatchRunner {
   RequestPath& path_;
 };
 
-// A session's batch. Its callbacks run on the thread that owns the batch, and enter the runner.
+// The Batch of a session. It forwards the callbacks of the priority channel and the Raft node to
+// the batch runner and the dispatcher.
 class ClientBatch final : public Batch {
  public:
   // The arguments must outlive the batch.

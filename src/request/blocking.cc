@@ -240,7 +240,7 @@ void BlockedClients::Thread() {
   }
 }
 
-// --- changes ---
+// --- waking ---
 
 void BlockedClients::Wake(BlockedQueue& queue) {
   if (queue.woken) return;
@@ -555,9 +555,9 @@ bool PopsFromAnyKey(const Request& request) {
 
 enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
 
-// Checks whether the blocking command can be answered now. Once it has waited, only a key of the
-// command's type ends the wait. As in Valkey, the command then fails if an earlier key holds
-// another type.
+// Checks whether the blocking command can be answered now. Once the client has blocked, only a key
+// of the type that the command expects ends the wait. As in Valkey, the command then fails if an
+// earlier key holds another type.
 Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
   const commands::Blocking& blocking = *request.command->spec->blocking;
   const Args args = batch.ArgsOf(request);
@@ -606,8 +606,8 @@ struct WaitArgs {
   int64_t timeout_ms = 0;
 };
 
-// Parses "WAIT replicas timeout" or "WAITAOF local replicas timeout". The handler reports any
-// error.
+// Parses "WAIT replicas timeout" or "WAITAOF local replicas timeout". Returns nullopt for invalid
+// arguments, which the handler reports.
 std::optional<WaitArgs> ParseWait(Args args, raft::LogIndex index) {
   const bool synced = args.size() == 4;
   int64_t local = 0;
@@ -717,7 +717,7 @@ std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& req
 
 // Returns the monotonic time at which a wait ends, or 0 for a wait without a timeout.
 int64_t BlockingController::DeadlineNs(int64_t timeout_ms) const {
-  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;  // 34 years in nanoseconds do not overflow.
+  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;  // 34 years, which still fit as nanoseconds.
   return timeout_ms == 0 ? 0
                          : clock_->MonotonicNs() + std::min(timeout_ms, kTimeoutMsMax) * 1'000'000;
 }

@@ -54,9 +54,9 @@ struct BlockedQueue {
   std::string key;
   std::map<uint64_t, uint64_t> clients;  // Client ids by position.
   size_t in_flight = 0;                  // Woken clients whose commands are in flight.
-  size_t servable = 0;                   // How many clients the key can serve since it changed.
+  size_t servable = 0;                   // How many clients the key's last value can serve.
   uint64_t version = 0;                  // Blocking::version of the key when last seen.
-  bool recheck = false;                  // All clients must check the key again themselves.
+  bool recheck = false;                  // All clients must check their keys again.
   bool woken = false;                    // The next TakeServable will visit the queue.
 };
 
@@ -104,14 +104,14 @@ class BlockedClients final : public keyspace::ChangeListener {
   enum class Outcome : uint8_t {
     kAnswered,      // The command took an element, perhaps from another key, or replied an error.
     kFoundNothing,  // The client waits again.
-    kFailed,        // The key's state is unknown, so the next client checks it itself.
+    kFailed,        // The key's state is unknown, so the next client must check it.
   };
   // Reports the result of a batch from TakeServable, so that the next client can be served. Does
-  // nothing for other batches. Unless the outcome is kFailed, the applier must call TakeServable
-  // next.
+  // nothing for other batches. Unless the outcome is kFailed, the applier must then call
+  // TakeServable.
   void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
 
-  // Makes the clients whose slots have changed their state check their keys again. The caller holds
+  // Makes clients check their keys again if the state of their slot has changed. The caller holds
   // all stripes.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before, const keyspace::SlotStates& now)
       KIWI_EXCLUDES(mu_);
@@ -151,9 +151,9 @@ class BlockedClients final : public keyspace::ChangeListener {
 
   Mutex mu_;
   CondVar changed_;
-  // By database.
+  // The wait queues, by database and key.
   std::map<int, Queues> queues_ KIWI_GUARDED_BY(mu_);
-  // By client id.
+  // The waiting clients, by client id.
   std::unordered_map<uint64_t, Waiter> waiters_ KIWI_GUARDED_BY(mu_);
   // Pairs of a monotonic deadline in nanoseconds and a client id.
   std::set<std::pair<int64_t, uint64_t>> deadlines_ KIWI_GUARDED_BY(mu_);
@@ -185,8 +185,8 @@ class ReplicaWaits {
   ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatcher);
   ~ReplicaWaits();  // Calls Stop().
 
-  // Returns true if enough nodes have the index. Also returns true if this node cannot find out,
-  // because only the leader knows how much the others have written.
+  // Returns true if enough nodes have the index. For WAIT, always returns true on a follower,
+  // because only the leader knows how much the other nodes have written.
   bool IsOver(const AwaitedNodes& awaited) const { return Progress(*node_).IsOver(awaited); }
   // Takes ownership of `batch`, and resumes it when IsOver holds, the deadline passes or its client
   // leaves. `deadline_ns` is monotonic time, or 0 for no timeout.
@@ -299,11 +299,11 @@ class BlockingController {
   // Returns a woken client that found nothing to its old position in the queue. Transfers ownership
   // of `batch`.
   void WaitAgain(Batch& batch);
-  // Ends the wait of a request that has taken no element. If it had been woken, the next client is
-  // woken instead.
+  // Ends the request's wait. If the client was woken but its command did not run, its turn passes
+  // to the next client.
   void EndWait(Batch& batch);
 
-  // Returns how the write that the request has added to the pass may wake a client.
+  // Returns whether and how the request's pending write may wake a blocked client.
   Wakes MayWake(const Batch& batch, const Request& request) const;
   // Returns true if the request must wait for the next pass, because it could see an element that a
   // client woken by this pass is about to take. `wakes` is the highest result of MayWake in the

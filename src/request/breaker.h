@@ -17,8 +17,8 @@ namespace kiwi::request {
 
 struct BreakerSettings {
   scheduler::BreakerOptions circuit;
-  // Limits by priority, without effect for Critical. Both count from the time a batch is queued:
-  // timeout_ms until its replies are ready, and queue_deadline_ms until it starts to run.
+  // Time limits by priority; the critical priority has none. Both count from the time a batch is
+  // queued: timeout_ms until its replies are ready, and queue_deadline_ms until it starts to run.
   std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
   std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };
@@ -106,8 +106,8 @@ class Breaker {
 // --- outcomes of one loop ---
 //
 // BreakerWatch counts the successful and failed batches of one net loop for the circuit breaker. A
-// batch counts as failed as soon as it exceeds its priority's timeout, because no batch would end
-// while a disk stalls. Its later end is then ignored.
+// batch counts as failed as soon as it exceeds its priority's timeout, because no batch would
+// finish while a disk stalls. If the batch finishes later, it is not counted again.
 //
 // Watching a batch costs one list insertion and one addition. Sweep passes the counts to the
 // breaker.
@@ -143,8 +143,8 @@ class BreakerWatch {
   void Begin(WatchedBatch& batch);
   // Counts the batch's outcome. Does nothing if the batch is not watched.
   void End(WatchedBatch& batch, BatchEnd end, int64_t now_ns);
-  // Fails the batches that have timed out, and reports the counts. Call this several times a
-  // second.
+  // Counts timed-out batches as failed, and reports all counts to the breaker. Call this several
+  // times a second.
   void Sweep(int64_t now_ns);
 
  private:

@@ -197,8 +197,8 @@ Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
 }
 
 Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
-  // After an elided WATCH (batch.h), end the pass instead. The request runs again, and is rejected
-  // only once, there.
+  // After an elided WATCH (batch.h), end the pass instead. The request runs again in the next pass
+  // and is rejected there, so that the rejection is reported only once.
   if (batch.session().multi.elided_watch) return Step::kEndPass;
   AuditRejected(batch, request, error);
   return AnswerRejected(batch, request, error);
@@ -353,7 +353,7 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
 
 void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {
   SlotTraffic traffic{.cpu_ns = static_cast<uint64_t>(size.elapsed_ns)};
-  // The commands of a transaction count only their time, because EXEC counts their bytes.
+  // For a command inside a transaction, count only the time, because EXEC counts its bytes.
   if (queue_ != nullptr || !batch_.session().multi.executing) {
     traffic.bytes_in = static_cast<uint64_t>(size.request_bytes);
     traffic.bytes_out = static_cast<uint64_t>(size.reply_bytes);

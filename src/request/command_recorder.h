@@ -52,8 +52,8 @@ class CallAuditor {
   // the applier has run it as a write. `nested` holds the commands that its script has called.
   void OnFinished(const SessionState& session, const Call& call, std::string_view error,
                   uint64_t log_index, std::vector<acl::AuditCall> nested) const;
-  // Appends a command that a script has called to `nested`. Once that is long, calls with the same
-  // command and result are merged.
+  // Appends a command that a script has called to `nested`. Once the list is long, calls with the
+  // same command and result are merged.
   void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
   // Records a call that does not run. Ignores NOPERM, which OnDenied records.
   void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
@@ -74,7 +74,7 @@ class CallAuditor {
 
 // --- the recorder ---
 
-// The measures of a call that the command logs compare with their thresholds.
+// The duration and the sizes of a call, which the command logs compare with their thresholds.
 struct CallSize {
   int64_t elapsed_ns = 0;
   int64_t request_bytes = 0;
@@ -98,7 +98,7 @@ class CommandRecorder {
   // Answers a request with an error instead of running it. Inside MULTI, this makes EXEC fail. A
   // rejected EXEC discards its transaction and wraps the error in EXECABORT.
   Step Reject(Batch& batch, Request& request, std::string_view error);
-  // Works like Reject, but never wraps the error, because clients route by its code.
+  // Works like Reject, but never wraps the error, because clients act on its code, such as MOVED.
   Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
   // Reports a missing permission. The caller then rejects the call. `sent` is the client's current
   // request: the call's own command, or the EXEC of its transaction.
@@ -111,8 +111,8 @@ class CommandRecorder {
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
   void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
 
-  // Shows a call to MONITOR that does not run now, because it blocks or is rejected. A blocked call
-  // is not shown again when it finally runs.
+  // Sends MONITOR a call that does not run now, because it blocks or is rejected. A blocked call is
+  // not shown again when it finally runs.
   void Show(const Batch& batch, const Call& call);
   bool monitored() const { return monitors_->any(); }
 

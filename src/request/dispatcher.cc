@@ -154,7 +154,7 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     PushWithoutWaiting(batch, affinity);
     return {};
   }
-  // Queue a slow batch behind the pending fast ones. They run only at the end of the loop's
+  // Queue a slow batch after the pending fast ones. The fast ones run only at the end of the loop's
   // iteration, so an idle worker would otherwise run the slow batch first.
   if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
     return {};

@@ -1,6 +1,6 @@
-// The dispatcher passes batches through the priority channel to the threads that run them. It asks
-// the circuit breaker, pauses batches during CLIENT PAUSE, and tells paused sessions when to
-// submit again. LoopState is its counterpart on each net loop.
+// The dispatcher passes batches through the priority channel to the threads that run them. It
+// consults the circuit breaker, pauses batches during CLIENT PAUSE, and tells paused sessions when
+// to submit again. LoopState is its counterpart on each net loop.
 #pragma once
 
 #include <array>
@@ -38,8 +38,7 @@ struct Request;
 inline constexpr std::array<int64_t, 5> kPauseBoundsMs = {1, 10, 100, 1'000, 10'000};
 inline constexpr size_t kPauseBuckets = kPauseBoundsMs.size() + 1;
 
-// Counts the pauses of one cause across all loops. The class is thread-safe, and each pause updates
-// it twice. Times are monotonic.
+// Counts the pauses of one cause across all loops. The class is thread-safe. Times are monotonic.
 class Pauses {
  public:
   void Begin(int64_t now_ns) {
@@ -130,9 +129,9 @@ class UpcomingKeys {
 
 // --- the state of a net loop ---
 //
-// The sessions of one net loop share a LoopState: the list of sessions, the
-// queue of sessions that CLIENT PAUSE has paused, latencies, and the batches that the circuit
-// breaker watches. The loop holds it as its context.
+// The sessions of one net loop share a LoopState, which the loop holds as its context. It lists the
+// sessions, queues those that CLIENT PAUSE has paused, sums their latencies, and watches their
+// batches for the circuit breaker.
 
 // Only the loop's thread may call the methods, except where noted.
 class LoopState {
@@ -166,8 +165,7 @@ class LoopState {
   void CloseSession(uint64_t id, std::string_view reason);
   void Tick(int64_t now_ms);
 
-  // Queues a session, in order of arrival, until ResubmitWaiting calls it or StopWaiting removes
-  // it.
+  // Appends a paused session to the queue, until ResubmitWaiting or StopWaiting removes it.
   WaitPosition Wait(Member* session) { return waiting_.insert(waiting_.end(), session); }
   void StopWaiting(WaitPosition position) { waiting_.erase(position); }
   void ResubmitWaiting();
@@ -214,7 +212,7 @@ class LoopState {
 
 struct SubmitResult {
   bool paused = false;                                 // CLIENT PAUSE has paused the batch.
-  scheduler::WaitId wait_id = scheduler::kDidNotWait;  // Set if the batch's level was full.
+  scheduler::WaitId wait_id = scheduler::kDidNotWait;  // Set if the batch's queue was full.
 };
 
 // The class is thread-safe.
@@ -226,7 +224,8 @@ class Dispatcher {
 
   // --- sessions ---
   // Takes ownership of the batch and queues it, or lets it wait for room. If the result is
-  // `paused`, the session keeps the batch and submits it again when its loop says so.
+  // `paused`, the session keeps the batch and submits it again when the pause ends
+  // (Member::Resubmit).
   SubmitResult Submit(Batch& batch);
   // Gives a batch that still waits for room back to its session. Returns false if it is too late.
   bool Withdraw(scheduler::WaitId wait_id, scheduler::Priority priority);
@@ -239,11 +238,10 @@ class Dispatcher {
   size_t under_way() const { return under_way_.load(); }
 
   // --- CLIENT PAUSE ---
-  // Pauses all requests, or only those that write, until Unpause or the monotonic time
-  // `until_ms`.
+  // Pauses all requests, or only writes, until Unpause or the monotonic time `until_ms`.
   void Pause(PauseMode mode, int64_t until_ms);
   void Unpause();
-  // Ends a pause whose time is over. Call this several times a second.
+  // Ends a pause that has timed out. Call this several times a second.
   void EndPauseInTime(int64_t now_ms);
   // Returns true during a pause. This node then neither deletes expired keys nor evicts keys.
   bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }

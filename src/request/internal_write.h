@@ -23,8 +23,8 @@ namespace kiwi::request {
 // ExecuteInternalWrite then guards each write by the client's user (raft::Guard).
 class ClientWriteScope {
  public:
-  // `recheck` is called if the user has changed. It returns an error if the command must not go
-  // on, or an empty string. `shared` may be null. All arguments must outlive the object.
+  // `recheck` is called if the user has changed. It returns an error if the command must not
+  // continue, or an empty string. `shared` may be null. All arguments must outlive the object.
   ClientWriteScope(const commands::SessionView& session, FunctionRef<std::string()> recheck,
                    commands::SharedView* shared)
       : session_(session),
@@ -95,9 +95,9 @@ class InternalWrite final : public raft::Proposal {
  public:
   using Done = std::function<void(WriteResult result)>;
 
-  // Proposes a write command of the command table, whose name is args[0]. A write that is lost with
-  // its leader fails instead of being retried, because the new leader makes such decisions again.
-  // Call Node::Kick once after a series of calls.
+  // Proposes a write command of the command table, whose name is args[0]. A write that is lost in a
+  // leader change fails and is not retried, because the new leader decides for itself what to
+  // write, such as which keys to expire. Call Node::Kick once after a series of calls.
   static void Propose(raft::Node& node, scheduler::Priority priority, int db,
                       const std::vector<std::string>& args, Done done);
   // Proposes a write that adds `growth` bytes and yields to other writes. Call Node::WakeLog once
@@ -157,7 +157,7 @@ class InternalWrite final : public raft::Proposal {
 // holds stripe locks gets an error. In a sharded cluster, a client's change of users, functions or
 // settings goes to the first shard instead (commands/core/server_view.h).
 WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
-// Runs ExecuteInternalWrite in database 0. Any error becomes kUnavailable, without its "ERR ".
+// Runs ExecuteInternalWrite in database 0. Any error becomes kUnavailable, without the prefix ERR.
 Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args);
 
 }  // namespace kiwi::request

@@ -63,8 +63,9 @@ void MemoryBudget::Measure(uint64_t limit) {
 
 namespace {
 
-// A sample of eviction candidates consists of many draws, each of about one leaf of one stripe's
-// table. It must span many stripes, because a hash tag may put all cold keys into one.
+// A sample of eviction candidates consists of many draws. Each draw takes about one leaf of keys
+// from the table of one stripe. The sample must span many stripes, because a hash tag may put all
+// cold keys into one.
 constexpr size_t kVictimsPerSample = 64;
 constexpr size_t kKeysPerDraw = 32;
 constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
@@ -373,7 +374,8 @@ MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
     }
     uint64_t new_bytes = bytes;
     if (read_keys && !moves && command.spec->growth != nullptr) {
-      // SET, SETBIT and the like bring their key to some size, so only the largest of them counts.
+      // Commands such as SET and SETBIT grow their key to a given size, so only the largest one on
+      // each key counts.
       const uint64_t now = GrowthNow(command, args, queued.db);
       uint64_t& counted = growth_of_key[{queued.db, args[1]}];
       bytes = now - std::min(now, counted);
@@ -418,8 +420,9 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   Pass::Reservation& reservation = batch.pass.reservation;
   const uint64_t bytes = RequiredBytes(growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
-    // All writes in flight may together overshoot maxmemory by `allowance`. Test this write with at
-    // most half of that, so that a stream of small writes cannot starve a large one.
+    // All writes in flight may together overshoot maxmemory by `allowance`. In the check, count
+    // this write as at most half of the allowance, so that a stream of small writes cannot starve a
+    // large one.
     const uint64_t allowance = GrowthBytesMax();
     if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
       overshoot_bytes_ -= overshoot;
@@ -465,8 +468,8 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
   const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
   if (TryReserve(batch, growth, paid)) return std::nullopt;
   // Refuse the write only if waiting cannot help. Other writes and uploads in flight may hold the
-  // memory, and their keys can be evicted once they are applied, which may even have happened since
-  // EvictFor.
+  // memory, and their keys can be evicted once they are applied. Some may even have been applied
+  // since the call of EvictFor.
   request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
                           !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
                           !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&

@@ -1,5 +1,5 @@
-// Applies maxmemory to a command, a script or a transaction before it is logged. Apply never
-// refuses a write for memory, because all nodes and every replay must get the same result.
+// Applies maxmemory to a command, a script or a transaction before it is logged. The applier never
+// refuses a write for lack of memory, because all nodes and every replay must get the same result.
 //
 // Without eviction, a write reserves an upper bound of the memory that it adds. With eviction, it
 // reserves and evicts only for the bytes of its arguments, because the bound can be far too high. A
@@ -33,8 +33,8 @@ namespace kiwi::request {
 //
 // Counts the bytes that admitted writes may still add to the keyspace.
 //
-// Writes that are not applied yet must count, because ten writes that fit one by one may together
-// need more memory than there is.
+// Writes that are not applied yet must count, because ten writes that each fit may exceed the limit
+// together.
 
 // The class is thread-safe. All sizes are in bytes.
 class MemoryBudget {
@@ -95,16 +95,16 @@ class Evictor {
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
-  // Return true if memory use is above maxmemory, or close to it. Both return false unless the
-  // evictor is enabled.
+  // These return true if memory use is above maxmemory, or close to it, respectively. Both return
+  // false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
   // Evicts keys to free memory for a write that adds `bytes`. If the data are far above the limit,
   // it frees little more than `bytes`, and leaves the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
-  // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already
-  // being freed by expiry. `on_reply` gets the result of each record, on the thread that applies or
-  // fails it. Returns true if more must be evicted. Call Node::Kick afterwards.
+  // Evicts for about a millisecond, towards a target slightly below maxmemory. `expired_bytes` are
+  // already being freed by expiry. `on_reply` gets the result of each record, on the thread that
+  // applies or fails it. Returns true if more must be evicted. Call Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
 
  private:
@@ -147,8 +147,8 @@ class Evictor {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class MemoryLimiter {
  public:
-  // The collaborators must outlive every call. `near_limit` is called often while a cache is nearly
-  // full, and must not block.
+  // The collaborators must outlive every call. `near_limit` is called often while eviction is on
+  // and memory is nearly full, and must not block.
   MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
                 std::function<void()> near_limit)
       : keyspace_(keyspace),
@@ -161,8 +161,9 @@ class MemoryLimiter {
   // the request must run again later, for example after an eviction. Otherwise
   // `request.out_of_memory` says whether the reservation has failed.
   std::optional<Step> Reserve(Batch& batch, Request& request);
-  // Reserves the bytes that a script is expected to add beyond its arguments, or kUnknownGrowth.
-  // The script runs even if they do not fit, but later writes of its pipeline then wait for it.
+  // Reserves the bytes that a script is expected to add beyond its arguments. `bytes` may be
+  // kUnknownGrowth. The script runs even if the reservation fails, but later writes of its pipeline
+  // then wait for it.
   void Expect(Batch& batch, uint64_t bytes);
   // Releases the reservations of a pass that was applied or has failed.
   void Release(Batch& batch);
@@ -192,8 +193,8 @@ class MemoryLimiter {
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
-  // Returns false if the growth does not fit. `paid` skips the maxmemory check, as keys were just
-  // evicted for this write.
+  // Returns false if the growth does not fit. Set `paid` if keys were just evicted for this write;
+  // that skips the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   bool IsBelowCeiling();
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);

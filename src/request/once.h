@@ -1,5 +1,6 @@
-// ONCE runs a write unless its receipt exists. A receipt is a string key with a time to live that
-// holds a fingerprint of the request and its reply (docs/decisions/045-once.md, docs/formats.md).
+// ONCE makes a write safe to retry: it runs the write unless a receipt shows that it has run
+// already. A receipt is a string key with a time to live that holds a fingerprint of the request
+// and its reply (docs/decisions/045-once.md, docs/formats.md).
 #pragma once
 
 #include <cstddef>
@@ -25,7 +26,7 @@ struct LoggedOnce {
   Args inner;  // The logged form of the inner call. Empty with a refusal.
 };
 
-// Returns the fingerprint of the inner call `args` as a client sent it.
+// Hashes the inner call `args`, in the form in which the client sent it.
 std::string OnceFingerprint(Args args, int resp_version);
 
 // Returns the logged form of the ONCE call `args`. The result points into both parameters.

@@ -284,11 +284,13 @@ bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
          (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
 }
 
-// A read waits for deletions only once, because keys that keep expiring could otherwise delay it
-// forever. It does not wait while the log has failed: the replicated clock then stands still, and
-// the keys stay readable. A read that accepts stale data must work without a leader, so it waits
-// only for a key that expired before its bound. Such a key can exist in a state that lacks no
-// write, for example just after a restart of all nodes.
+// A read waits for the deletion of expired keys, with these exceptions:
+// - It waits only once, because keys that keep expiring could otherwise delay it forever.
+// - It does not wait while the log cannot be written. The replicated clock then stands still, and
+//   the keys stay readable.
+// - A read that accepts stale data must work without a leader, so it waits only for a key that has
+//   been expired for longer than its staleness bound. Even a node that has applied every write can
+//   hold such a key, for example just after a restart of all nodes.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
   if (due.expired().empty() || request.expiry_proposed || node_->storage_failed()) return false;
@@ -317,7 +319,7 @@ Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKe
 
 namespace {
 
-// Lets a worker wait for the point at which a linearizable read could run.
+// Blocks a worker until this node may serve a linearizable read.
 class ReadBarrier final : private raft::ReadWaiter {
  public:
   // Returns false if the node refuses the read. Call this once.

@@ -22,7 +22,7 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class ReadPath {
  public:
-  // The lookups of one call. They are reported only if its reply is kept.
+  // The key hits and misses of one call. They are reported only if its reply is kept.
   struct Lookups {
     keyspace::LookupCounts counts;
     std::vector<keyspace::MissedKey> missed;
@@ -46,22 +46,22 @@ class ReadPath {
   // Answers a write that changes nothing, such as SADD of an existing member, without the log.
   // Returns nullopt if the write must be logged.
   std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
-  // Prefetches the keys of the requests from `first` on. Returns the first request that it left
-  // out.
+  // Prefetches the keys of the requests from `first` on. Returns the index of the request at which
+  // to call this again.
   size_t Prefetch(const Batch& batch, size_t first);
 
   // Runs and reports a call whose stripes are held. Large parts of the reply go to `deferred`,
   // unless it is null.
   void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
            commands::DeferredReply* deferred, resp::ReplyWriter& reply);
-  // Run consists of these two steps. A caller that may discard the reply calls Attempt, and Report
-  // only if it keeps it.
+  // Attempt and Report are the two halves of Run. A caller that may discard the reply calls Attempt
+  // first, and calls Report only if it keeps the reply.
   void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
                Lookups* lookups, commands::DeferredReply* deferred, resp::ReplyWriter& reply,
                commands::ScriptRun* script = nullptr);
   void Report(const Lookups& lookups);
-  // Appends deferred parts until `replies` has `bytes_max`. Returns false if the read must be
-  // repeated.
+  // Appends deferred parts until `replies` holds `bytes_max` bytes. Returns false if the read must
+  // be repeated.
   bool WriteDeferred(commands::DeferredReply& deferred, std::string* replies, size_t bytes_max);
 
   // Returns the context of a read that happens now. The caller holds the stripes, so that the time
@@ -108,7 +108,8 @@ class ReadPath {
   std::atomic<bool> expired_left_{false};
 };
 
-// Implements commands::KeyspaceView. The class is thread-safe.
+// Lets commands read and write the keyspace outside the normal path of a request. The class is
+// thread-safe.
 class KeyspaceAccess final : public commands::KeyspaceView {
  public:
   // The collaborators must outlive every call.

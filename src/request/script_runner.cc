@@ -240,7 +240,7 @@ std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args a
 }
 
 std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
-  // An EVAL may bring a new script for a later EVALSHA of the same transaction.
+  // An EVAL may define a new script that a later EVALSHA of the same transaction calls.
   std::unordered_map<std::string_view, ScriptTarget> new_scripts;
   QueuedCommands& queue = batch.session().multi.queue;
   size_t writes = 0;

@@ -1,5 +1,6 @@
-// Runs scripts and functions. A call begins as a read on this node. At its first write that attempt
-// is discarded, and the call goes through the log and runs on every node.
+// Runs scripts and functions. A call first runs as a read on this node alone. If it tries to write,
+// that attempt is discarded, and the call goes through the log and runs on every node. A script
+// that is known to write skips the attempt.
 #pragma once
 
 #include <optional>
@@ -39,8 +40,9 @@ class ScriptRunner {
   // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
   // nullopt otherwise.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
-  // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. Reserve its
-  // memory first. Returns a step if EXEC must wait or has been rejected.
+  // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. The caller
+  // must first reserve the transaction's memory. Returns a step if EXEC must wait or has been
+  // rejected.
   std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
   // Sets `request.logged_args` to the logged form of the script call `args` that the request wraps,
   // after its memory was reserved. Returns a step if the request must wait or has been rejected.

@@ -56,9 +56,9 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       last_active_ms_(record_->endpoint.created_ms) {
   connection_->SetHandler(this);
   home_->Add(this);
-  // Log in by client certificate. An empty batch does that, because the login may have to wait for
-  // current ACL users, as AUTH does. No input is parsed until it returns, because the parser's
-  // limits depend on the login.
+  // Submit an empty batch to log in by client certificate. Like AUTH, the login may have to wait
+  // until this node's ACL users are up to date. No input is parsed until the batch returns, because
+  // the parser's limits depend on the login.
   if (!state_.record->endpoint.certificate_users.empty() && !path_.dispatcher.draining())
     Submit(SystemClock().MonotonicNs(), /*again=*/false);
 }
@@ -129,8 +129,7 @@ void Session::DeleteIfDone() {
   // If the connection was closed because its user was revoked, Refresh writes that to the audit
   // log.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
-  // If the client had been woken from a blocking command, wake the next client in its queue
-  // instead.
+  // If the client was woken from a blocking command, pass its turn to the next waiting client.
   path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
   const std::unique_ptr<Session> owned(this);
 }
@@ -222,7 +221,7 @@ bool Session::ParseInput() {
       break;
     }
     requests.Add(command, first, priority);
-    // Such a command may change how the following input is parsed.
+    // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
     if (command != nullptr && command->spec->ends_batch) break;
   }
   connection::ClientRecord::Count(record_->input_bytes, used);
@@ -253,8 +252,8 @@ void Session::CloseHttpClient() {
 
 void Session::BeginPass(int64_t now_ns) {
   batch_.delayed = false;
-  const bool executes =  // A pass with deferred replies only sends them.
-      batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
+  // A pass with deferred replies only sends them.
+  const bool executes = batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
   batch_.submission = {
       .since_ns = now_ns,
       .timed = (batch_.needs_worker() || tracer_.picked()) && !batch_.outcome.deferred.pending(),
@@ -415,7 +414,7 @@ void Session::Arrive() {
 
 namespace {
 
-// Larger push messages are not copied. All receivers share one buffer.
+// Push messages above this size are not copied; all their receivers share one buffer.
 constexpr size_t kCopiedMax = 16 << 10;
 
 }  // namespace
@@ -503,8 +502,8 @@ void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& r
 
 }  // namespace
 
-// Unauthenticated clients have a low limit, as in Redis. Call this only while no batch is in
-// flight, or while the batch waits to be submitted.
+// Unauthenticated clients have a low limit, as in Redis. Call this only while the batch is idle or
+// paused.
 size_t Session::InputLimit() const {
   const size_t limit = services_.settings->query_buffer_limit();
   return state_.authenticated() ? limit : std::min(limit, kUnauthenticatedInputMax);
@@ -569,10 +568,10 @@ void Session::EndUnread(int64_t now_ns) {
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 
-// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. It
-// must then be closed, or client and server would wait for each other forever, or other clients
-// would wait for its memory. A client that has sent all its requests may read as slowly as it
-// likes.
+// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. Such
+// a client must be closed. Otherwise it and the server would wait for each other forever, and its
+// buffer would use up the read-ahead budget of other clients. A client that has sent all its
+// requests may read as slowly as it likes.
 bool Session::IsStuck(int64_t now_ms) {
   const size_t unsent = connection_->unsent_bytes();
   const bool fills_memory =

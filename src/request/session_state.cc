@@ -11,7 +11,8 @@ using scheduler::Priority;
 
 namespace {
 
-// Limits the replies of one commit, in bytes, if client-output-buffer-limit sets no hard limit.
+// Limits the replies of one EXEC or one applied pass, in bytes, if client-output-buffer-limit sets
+// no hard limit.
 constexpr size_t kReplyBytesMax = size_t{1} << 30;
 
 }  // namespace
@@ -42,8 +43,8 @@ void Login::Confirm() {
   SetUser(user_, user_as_of_);
 }
 
-// A login during a pending delay fails even with the right password. Only AUTHs inside one
-// transaction can do that.
+// A login during a pending delay fails even with the right password. This can happen only with
+// several AUTHs in one transaction.
 bool Login::Throttle(bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;

@@ -62,7 +62,8 @@ struct SessionServices {
   std::function<void(const SessionState&, const Status& reason)> on_closed;
 };
 
-// The ACL user of a connection, and how it has logged in. admission.h explains provisional logins.
+// The ACL user of a connection, and how the client has logged in. admission.h explains provisional
+// logins.
 class Login {
  public:
   // Starts as the default user. The arguments must outlive this object.
@@ -101,7 +102,7 @@ class Login {
 
   // Counts a right or wrong password (LoginThrottle). Returns false if the login must fail.
   bool Throttle(bool right);
-  // Returns true if the pass must end, because the reply to a login has to wait.
+  // Returns true if login throttling delays the reply. The pass must then end.
   bool delayed() const { return delay_ms_ != 0; }
   int64_t TakeDelayMs() { return std::exchange(delay_ms_, 0); }
 
@@ -125,7 +126,7 @@ class Login {
   int64_t delay_ms_ = 0;
 };
 
-// The limits for which the server closes a client.
+// The limits that make the server close a client that exceeds them.
 enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory };
 
 class SessionState final : public commands::SessionView {
@@ -155,8 +156,9 @@ class SessionState final : public commands::SessionView {
   // request, because it counts the requests that SKIP suppresses.
   bool DropsReply();
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
-  // Checks the size of replies that cannot wait for the client to read: those of one EXEC or one
-  // commit. Returns false if they exceed a limit. The session then closes without answering.
+  // Checks the size of replies that are produced in one piece, without waiting for the client to
+  // read: those of one EXEC or one applied pass. Returns false if they exceed a limit. The session
+  // then closes without answering.
   bool CheckReplyBytes(size_t bytes);
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
 
@@ -168,7 +170,7 @@ class SessionState final : public commands::SessionView {
                : services_.settings->DefaultPriority(*command, login.priority_table());
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
-  const TraceId& trace_id() const { return trace_; }  // Returns null if tracing is off.
+  const TraceId& trace_id() const { return trace_; }  // Null if tracing is off.
   void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
   // Returns false if CLIENT NO-TOUCH keeps the command from updating the access times of keys.
   bool Touches(const commands::Command& command) const {

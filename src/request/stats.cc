@@ -284,7 +284,7 @@ StageDurations MeasureStages(const PassTimes& times, uint64_t now) {
   stages.ns.fill(-1);
   uint64_t at = times.begun != 0 ? times.begun : times.submitted;
   // The timestamps come from several cores, whose counters may differ slightly. Clamp them so that
-  // time never goes back.
+  // no duration is negative.
   const auto until = [&](Stage stage, uint64_t end) {
     end = std::max(end, at);
     const uint64_t ns = Ticks::ToNs(at, end);
@@ -352,7 +352,7 @@ StageStats::Reads StageStats::SumReads() const {
   return reads;
 }
 
-// --- rows ---
+// --- INFO fields and metrics ---
 
 namespace {
 

@@ -192,10 +192,9 @@ class Stats {
   std::vector<ErrorStats> ErrorsSinceStart() const;
   std::vector<ErrorStats> Errors() const;  // Ordered by error code.
   std::vector<CommandHistogram> Histograms() const;
-  // Returns latencies of all commands that were called, at the percentages of
-  // SetLatencyPercentiles.
+  // Returns the percentiles chosen by SetLatencyPercentiles, for each command that was called.
   std::vector<CommandPercentiles> LatencyPercentiles() const;
-  // Restarts the figures of commands, errors, slots and rates, for CONFIG RESETSTAT.
+  // Resets the statistics of commands, errors, slots and rates, for CONFIG RESETSTAT.
   void Reset();
   void AddStats(uint64_t node_id, metrics::Report& out) const;
 

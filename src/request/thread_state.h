@@ -20,8 +20,8 @@ net::Loop* CurrentLoop();
 // longer reads to workers.
 bool LoopIsLate();
 
-// Returns true inside a HoldingStripes. A nested read then takes no locks, and the thread must not
-// wait for another thread, which might need the stripes.
+// Returns true within the scope of a HoldingStripes object. A nested read then takes no locks, and
+// the thread must not wait for another thread, which might need the stripes.
 bool HoldsStripes();
 // Returns kNo on net loops and on threads that hold stripes.
 MayBlock ThreadMayBlock();
@@ -42,8 +42,8 @@ class HoldingStripes {
 //
 // Lets long reads yield to urgent work. A worker runs such a read in steps
 // (commands/core/deferred_reply.h), and runs tasks of higher priority between the steps. So an
-// urgent task waits for at most one step, even if all workers are busy with long reads. A read that
-// holds a partial reply never goes back into the queue for this.
+// urgent task waits for at most one step, even if all workers are busy with long reads. The read
+// stays on its worker meanwhile, so its partial reply never has to wait in the queue.
 
 // Sets the priority of the calling thread's work until the end of the scope. Scopes may nest, each
 // with a higher priority than the enclosing one.

@@ -160,8 +160,8 @@ void BatchTracer::FinishStages() {
   // Clients choose what they trace, so counting those batches would bias the histograms.
   if (picked_ && stages_.enabled()) RecordStages(stages);
   times.NextPass();
-  if (batch_.outcome.deferred.pending())
-    times.sampled = false;  // The following passes only send replies.
+  // The following passes only send deferred replies, so they are not timed.
+  if (batch_.outcome.deferred.pending()) times.sampled = false;
 }
 
 void BatchTracer::RecordStages(const StageDurations& stages) {

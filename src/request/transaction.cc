@@ -86,7 +86,7 @@ void Transaction::AddWatch(Watch watch) {
 }
 
 void Transaction::Unwatch() {
-  watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory
+  watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory.
   watch_bytes = 0;
   elided_watch.reset();
 }

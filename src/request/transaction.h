@@ -24,7 +24,7 @@ class QueuedCommands {
     std::vector<std::string> args;
     int db = 0;           // Set by ResolveDatabases.
     std::string refusal;  // If set, EXEC replies with this error and skips the command.
-    // The logged form of a script or a message. Empty for other commands.
+    // The logged form of a script or a PUBLISH. Empty for other commands.
     std::vector<std::string_view> logged_args;
     // The write that is logged instead of a command that changes replicated settings. Empty for
     // other commands.
@@ -66,7 +66,7 @@ class QueuedCommands {
   void SetLoggedArgs(size_t index, std::vector<std::string_view> args) {
     commands_[index].logged_args = std::move(args);
   }
-  // Returns the database of the last queued SELECT, which may not exist.
+  // Returns the database index of the last queued SELECT, if any. The index may be out of range.
   std::optional<int> selected() const { return selected_; }
   bool empty() const { return commands_.empty(); }
   size_t size() const { return commands_.size(); }

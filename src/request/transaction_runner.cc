@@ -107,8 +107,8 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   }
 
   const raft::LogIndex index = node_->applied_index();
-  // Wait until the entry with the client's last write is fully applied, or WATCH would take that
-  // write for a change.
+  // Wait until the entry with the client's last write is fully applied, or WATCH would mistake that
+  // write for a later change.
   if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
   std::vector<Watch> watches;
@@ -158,8 +158,8 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
-  // Look for expired keys before running anything. Deleting them repeats the request, and commands
-  // such as PUBLISH must not run twice.
+  // Look for expired keys before running anything. The request runs again after they are deleted,
+  // and commands such as PUBLISH must not run twice.
   keyspace::DueKeys due = reads_->NewDueKeys();
   const AccessContext access = reads_->Now(&due);
   queued.NoteExpired(*keyspace_, access);
@@ -263,7 +263,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
     }
 
     if (session.CheckReplyBytes(reply.buffer().size() - begin)) return true;
-    // The client is disconnected, but the remaining writes happen, as they do on the other nodes.
+    // The reply is too large, so the client will be disconnected. The remaining writes must still
+    // run, because they run on the other nodes.
     batch.outcome.deferred.TakeBack(parts);
     reply.buffer().resize(begin);
     return queue.has_write();

@@ -58,7 +58,8 @@ struct LargeArgs {
   bool keeps_input = false;
 };
 
-// An upload owns itself. It also owns the batch until it resumes it.
+// Sends the large arguments of one request through the log. The object owns the batch until it
+// resumes it, and then deletes itself.
 class Upload {
  public:
   // Uploads batch.large_args. The batch is resumed once the keyspace holds all pieces, or

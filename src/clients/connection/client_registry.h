@@ -46,7 +46,7 @@ class ClientRecord {
     kTransactionDirty = 1u << 2,
     kNoEvict = 1u << 3,
     kBlocked = 1u << 4,
-    kWaits = 1u << 5,      // The command waits, and CLIENT UNBLOCK may end the wait.
+    kWaits = 1u << 5,      // The client is in a wait that CLIENT UNBLOCK can end.
     kUnblocked = 1u << 6,  // CLIENT UNBLOCK has ended the wait.
     kUnblockedByError = 1u << 7,
     kNoTouch = 1u << 8,
@@ -90,7 +90,8 @@ class ClientRecord {
   std::atomic<uint64_t> output_bytes{0};
   std::atomic<uint64_t> commands_run{0};
 
-  // Adds to one of the totals above. Each has one writer at a time.
+  // Adds to input_bytes, output_bytes or commands_run. No atomic addition is needed, because each
+  // has one writer at a time.
   static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
     total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
   }
@@ -174,8 +175,7 @@ class ClientRegistry {
   // Closes the largest clients until the others hold at most `limit_bytes` together, and returns
   // their number. Replicas and clients with CLIENT NO-EVICT are neither counted nor closed.
   size_t EvictAbove(uint64_t limit_bytes);
-  // Flags the client's wait as ended. Returns false if there is no such client, or it does not
-  // wait.
+  // Flags the client's wait as ended. Returns false if the client is unknown or not waiting.
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;
 

@@ -71,7 +71,8 @@ class ClientSettings {
   // maxmemory-clients in bytes; 0 means no limit.
   void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
   size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
-  // If on, a write with an unknown outcome gets an error reply. Otherwise its connection is closed.
+  // Returns true if a write with an unknown outcome gets an error reply, and false if its
+  // connection is closed instead.
   bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
   bool DebugAllowed(bool local) const {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);

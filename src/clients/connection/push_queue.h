@@ -50,10 +50,10 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   void End() KIWI_EXCLUDES(mu_);
   // Notifies the receiver even if there is no message. Call Wake afterwards.
   void Alert() KIWI_EXCLUDES(mu_);
+  // Notifies the loops of all queues that the calling thread has changed since its last call.
   static void Wake();
 
-  // Applies the output limit of replicas from now on. Called by the thread that runs the client's
-  // batch.
+  // Switches to the output limit of replicas. Called by the thread that runs the client's batch.
   void ServeReplica() KIWI_EXCLUDES(mu_);
   // Notifies the receiver again of messages that it left queued while its batch was running.
   void Remind() KIWI_EXCLUDES(mu_);
@@ -107,7 +107,7 @@ class LazyPushQueue {
 
   // Returns the queue. The first call creates it, and publishes it in the client's record.
   const std::shared_ptr<PushQueue>& Open();
-  PushQueue* get() const { return queue_.get(); }  // Returns null before the first Open.
+  PushQueue* get() const { return queue_.get(); }  // Null before the first Open.
 
  private:
   PushQueue::Receiver* const receiver_;

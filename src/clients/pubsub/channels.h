@@ -41,9 +41,8 @@ struct Subscription {
   const std::shared_ptr<connection::PushQueue> queue;
   Channel* channel = nullptr;
   size_t place = 0;  // The index in Channel::subscribers.
-  std::atomic<bool> revoked{
-      // Set when the channel's slot moves to another shard. The client must then unsubscribe.
-      false};
+  // Set when the channel's slot moves to another shard. The client must then unsubscribe.
+  std::atomic<bool> revoked{false};
 };
 
 struct Channel {
@@ -74,8 +73,8 @@ class Channels {
   void FollowSlots(keyspace::SlotStates* slots);
 
   // Sends a message to the subscribers on this node and returns their number. `kind` is kChannel or
-  // kShardChannel. If `tls` has a value, only clients whose use of TLS equals it get the message.
-  // Call PushQueue::Wake afterwards.
+  // kShardChannel. If `tls` is set, only clients with TLS (true) or without it (false) get the
+  // message. Call PushQueue::Wake afterwards.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message,
                    std::optional<bool> tls = std::nullopt) const KIWI_EXCLUDES(mu_);
   // Returns the number of subscribers on this node that a message to `channel` would reach.

@@ -85,9 +85,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   replicas::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
-  // The messages that the current log record has published. They wait until it is applied
-  // completely, because it may still be skipped as poison. Keyspace events that follow them wait
-  // too, to keep the order.
+  // The messages that the current log record has published. They wait until the record is fully
+  // applied, because it may still turn out to be a poison record and be skipped. Keyspace events
+  // that follow them wait too, to keep the order.
   std::vector<Staged> staged_;
   size_t staged_bytes_ = 0;
 };

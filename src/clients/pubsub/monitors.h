@@ -25,8 +25,8 @@ class Monitors {
   // Sends an executed command to all monitors. Call PushQueue::Wake afterwards.
   void Tell(const commands::Command& command, commands::Args args, int db,
             std::string_view client_address) KIWI_EXCLUDES(mu_);
-  // Describe and Send split Tell in two. Describe returns null for a command that monitors do not
-  // see.
+  // Describe and Send are the two halves of Tell. Describe returns null for a command that monitors
+  // do not see.
   connection::PushMessage Describe(const commands::Command& command, commands::Args args, int db,
                                    std::string_view client_address) const;
   void Send(const connection::PushMessage& line) KIWI_EXCLUDES(mu_);

@@ -283,7 +283,7 @@ std::vector<raft::NodeId> Pubsub::PeersUp() const {
 
 void Pubsub::SendChangedCounts() {
   while (channels_.changed()) {
-    if (!sending_mu_.TryLock()) return;  // The lock's holder will send our changes.
+    if (!sending_mu_.TryLock()) return;  // The lock's holder will send these changes.
     const std::vector<SubscriberCount> changes = channels_.TakeChanges();
     for (auto peer = informed_.begin(); peer != informed_.end();) {
       if (SendCounts(*peer, changes, /*all=*/false)) {

@@ -41,8 +41,7 @@ namespace kiwi::pubsub {
 // - A direct message names the last entry that published anything on its node. The receiver holds
 //   it until that entry is applied.
 // - A logged message names a barrier: a numbered marker that its node has sent after its direct
-// messages. The
-//   receiver holds it until that barrier arrives.
+//   messages. The receiver holds it until that barrier arrives.
 
 // The class is thread-safe.
 class HoldbackQueue {
@@ -127,9 +126,9 @@ inline constexpr raft::ServiceKind kBarrierKind = 12;
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
-  // With `counts_all_nodes`, replies include the subscribers on other nodes. It is false with
-  // cluster-enabled, as in a Redis Cluster. The clock must outlive the object. `applied_index`
-  // returns this node's applied index, on any thread.
+  // If `counts_all_nodes` is true, replies also count the subscribers on other nodes. It is false
+  // if cluster-enabled is set, because Redis Cluster counts only local subscribers. The clock must
+  // outlive the object. `applied_index` must be callable from any thread.
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
@@ -221,7 +220,7 @@ class Pubsub final : public commands::PubsubView {
   const std::function<raft::LogIndex()> applied_index_;
   Channels channels_;
   HoldbackQueue holdback_;
-  raft::LogIndex applying_ = 0;  // Only the applier uses this field and the next.
+  raft::LogIndex applying_ = 0;  // Only the applier uses applying_ and own_records_.
   bool own_records_ = false;
   std::atomic<uint64_t> dropped_{0};
   // The last entry that published a message or changed a user.

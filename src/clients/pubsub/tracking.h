@@ -59,7 +59,7 @@ class Tracking final : public keyspace::ChangeListener {
   Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
       : registry_(*registry), next_(*next) {}
 
-  // Registers a client, or replaces its options. `prefixes` are added to those that it has.
+  // Registers a client, or replaces its options. `prefixes` are added to its existing ones.
   void Add(const std::shared_ptr<const TrackedClient>& client,
            std::span<const std::string> prefixes) KIWI_EXCLUDES(mu_);
   void Remove(const TrackedClient& client) KIWI_EXCLUDES(mu_);

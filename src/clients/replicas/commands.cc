@@ -1,6 +1,7 @@
-// SYNC, PSYNC and REPLCONF: a redis-server, redis-cli --replica, redis-cli --rdb and tools that
-// follow changes replicate from any node. They get an RDB file first, then each change as a command
-// (effects.h). A replica that reconnects soon gets only the changes that it has missed.
+// Implements SYNC, PSYNC and REPLCONF, with which redis-server, redis-cli --replica, redis-cli
+// --rdb and change data capture tools replicate from any node. They get an RDB file first, and then
+// each change as a command (commands/types/effects.h). A replica that reconnects soon gets only the
+// changes that it has missed.
 #include <optional>
 #include <string>
 #include <utility>

@@ -18,7 +18,7 @@ struct DataFile {
   uint64_t index = 0;
   uint64_t bytes = 0;
   bool has_expiring_fields = false;  // Only Valkey 9 and later can load such a file.
-  // Returns the next bytes at `position`. Any thread that may wait for the disk can call it.
+  // Reads a piece of the file, starting at `position`. Any thread that may block can call it.
   std::function<Result<std::string>(uint64_t position)> read;
 };
 

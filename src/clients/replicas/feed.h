@@ -43,7 +43,7 @@ struct ReplicaOptions {
   bool keys = true;
   bool functions = true;
   bool names_stream = false;  // The replica expects the stream's id after CONTINUE ("capa psync2").
-  // The replica understands hash fields that expire. Older servers would ignore their commands.
+  // The replica understands hash fields that expire. Older servers would ignore those commands.
   bool takes_field_expiry = false;
 };
 
@@ -145,8 +145,8 @@ class ReplicationFeed {
   bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
               const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
-  // Forwards a Pub/Sub message to the replicas. After this method, and after any other below that
-  // sends to replicas, call PushQueue::Wake.
+  // Forwards a Pub/Sub message to the replicas. Call PushQueue::Wake afterwards, as after every
+  // method below that sends to replicas.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
   // Pings the replicas, which treat a silent connection as dead, and ends a stream that has had no
   // replica for the backlog's time to live. Call this once a second.
@@ -223,7 +223,7 @@ class ReplicationFeed {
   // When the last replica left, or 0 while there is one.
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  bool sent_ KIWI_GUARDED_BY(mu_) = false;        // Since the last Maintain.
+  bool sent_ KIWI_GUARDED_BY(mu_) = false;        // Data were sent since the last Maintain.
   ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // Only the sync counters are used.
 };
 
@@ -255,7 +255,7 @@ class ReplicaClient {
     feed_.Add(pushes_.Open(), options_);
   }
   // Starts the stream after the data as of log entry `index`, and returns its position. Returns
-  // nullopt if too much has changed since Follow.
+  // nullopt if the feed has dropped the replica since Follow.
   std::optional<StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());

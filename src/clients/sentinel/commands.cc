@@ -1,5 +1,5 @@
-// SENTINEL: clients in Sentinel mode find the leader here and follow it after a failover. Every
-// node answers for the whole cluster, from its own view of the membership.
+// Implements SENTINEL, with which clients in Sentinel mode find the leader and follow it after a
+// failover. Every node answers for the whole cluster, from its own view of the membership.
 #include "clients/sentinel/commands.h"
 
 #include <string>

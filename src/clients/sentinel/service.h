@@ -1,4 +1,4 @@
-// The Sentinel port: its sessions, and the events of the cluster that they subscribe to.
+// Serves the Sentinel port, and publishes cluster events such as +switch-master to its clients.
 //
 // A session has no access to the keyspace, the users, the channels or the clients of the data port.
 // It sees only a description of the cluster, so no command can leak data or change the server.
@@ -37,8 +37,8 @@ struct SentinelIdentity {
 // One client of the Sentinel port. Only the thread of the connection's net loop may use it.
 class SentinelSession final : public net::Connection::Handler, private commands::Handshake {
  public:
-  // Becomes the handler of `connection`. `identity` must outlive the session. `on_closed` is the
-  // session's last action and may destroy it.
+  // Becomes the handler of `connection`. `identity` must outlive the session. The session calls
+  // `on_closed` last, so the callback may destroy it.
   SentinelSession(const SentinelIdentity* identity, net::Connection* connection, uint64_t id,
                   std::function<void()> on_closed);
 

@@ -12,7 +12,7 @@
 
 namespace kiwi::memory {
 
-// Thread-safe.
+// The class is thread-safe.
 class ClientEvictor {
  public:
   // The collaborators must outlive every call.

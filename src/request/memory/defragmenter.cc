@@ -61,8 +61,8 @@ void Defragmenter::EndWalk() {
   const int64_t wasted = WastedBytes(ReadAllocator());
   MutexLock lock(mu_);
   const int64_t before = std::exchange(walk_wasted_, -1);
-  // If the pass freed less than 1/32 of the waste, treat the rest as unmovable, so that passes do
-  // not repeat in vain.
+  // If the pass freed less than 1/32 of the waste, treat the rest as unmovable, to avoid further
+  // passes that would free nothing.
   unmovable_wasted_ =
       wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
   budget_ns_ = 0;

@@ -15,7 +15,7 @@
 
 namespace kiwi::memory {
 
-// Thread-safe. No method blocks.
+// The class is thread-safe. No method blocks.
 class Defragmenter {
  public:
   // The options active-defrag-*. threshold_* is in percent of the allocated memory, and cycle_* in
@@ -37,9 +37,9 @@ class Defragmenter {
   // call it from the same thread.
   void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
 
-  // Returns the current share of a core in percent.
+  // The percentage of a core that defragmentation may currently use.
   int64_t percent() const { return percent_; }
-  // Returns the number of allocations that were moved.
+  // The number of allocations moved so far.
   uint64_t hits() const { return hits_; }
   void AddStats(metrics::Report& out) const;
 

@@ -21,7 +21,7 @@
 
 namespace kiwi::memory {
 
-// Thread-safe. No method blocks.
+// The class is thread-safe. No method blocks.
 class Reclaimer {
  public:
   // The collaborators must outlive every call. No round begins while `paused` returns true.
@@ -44,8 +44,8 @@ class Reclaimer {
   // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may
   // remain.
   bool Expire(const RoundRef& round);
-  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. Moves
-  // the key names out.
+  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. The key
+  // names are moved out of `expired`.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
   // Proposes as many writes as the expired fields of these hashes need.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
@@ -58,13 +58,13 @@ class Reclaimer {
   const std::function<bool()> paused_;
   scheduler::UniqueTask task_;
   std::atomic<bool> expires_{true};
-  std::atomic<double> stale_percent_{
-      0};  // Moving average of the share of expired keys among those with a TTL.
+  // A moving average of the percentage of keys with a TTL that have expired.
+  std::atomic<double> stale_percent_{0};
   std::atomic<uint64_t> full_rounds_{0};
   std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
   bool evicts_ = false;
   int next_stripe_ = 0;
-  int64_t bulk_held_ms_ = 0;  // last time that the proposer delayed upload pieces
+  int64_t bulk_held_ms_ = 0;  // When the proposer last delayed the pieces of an upload.
 };
 
 }  // namespace kiwi::memory

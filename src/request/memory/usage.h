@@ -21,10 +21,10 @@ std::string ReadAllocatorReport();
 // Moves a malloc block to a new allocation if its jemalloc slab is less than three quarters full.
 // Returns the block's address, new or unchanged.
 void* MoveIfSparse(void* block, size_t size);
-// Starts the allocator's background threads again, which a forked process has lost.
+// Restarts the allocator's background threads, which do not survive a fork.
 void RestartAllocatorThreads();
 
-// Returns the size of this process's pages in RAM.
+// Returns the resident set size of this process.
 uint64_t ResidentBytes();
 // Returns the size of the machine's RAM.
 uint64_t PhysicalBytes();
