@@ -173,6 +173,8 @@ void BatchRunner::RunPass(Batch& batch) {
     const Step step = Execute(batch, request);
     if (step == Step::kEndPass) break;
     if (step == Step::kBlocked) return;
+    KIWI_DCHECK(step == Step::kDone || !batch.has_pending_writes(),
+                "a pass must not wait while it has pending writes");
     if (step == Step::kAwaitSlots) return path_.slot_waits.Add(batch);
     if (step == Step::kUpload)
       return Upload::Begin(path_.node, path_.memory.budget(), path_.dispatcher, batch);
@@ -398,6 +400,8 @@ void BatchRunner::ProposeFromApplier(Batch& batch) {
 }
 
 void BatchRunner::OnApplied(Batch& batch) {
+  KIWI_DCHECK(batch.pass.applied == batch.pass.next + batch.pass.removals.size(),
+              "a pass is answered only after all its records are applied");
   if (!batch.pass.found_nothing) return CompleteUnlessHeld(batch);
   batch.pass.held_reply.reset();
   path_.memory.Release(batch);

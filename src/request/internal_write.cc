@@ -3,6 +3,7 @@
 #include <chrono>
 #include <utility>
 
+#include "base/check.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "commands/acl/users.h"
@@ -33,6 +34,7 @@ WriteResult ParseWriteReply(std::string resp) {
 
 // Calls `propose`, which must pass its argument to a new write, and returns the write's result.
 WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)> propose) {
+  KIWI_DCHECK(!HoldsStripes(), "a thread that holds stripes must not wait");
   struct Outcome {
     Mutex mu;
     CondVar done;

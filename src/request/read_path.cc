@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
 #include "base/mutex.h"
 #include "base/random.h"
 #include "base/thresholds.h"
@@ -75,6 +76,7 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
 }
 
 Step ReadPath::AnswerRead(Batch& batch, Request& request) {
+  KIWI_DCHECK(!batch.has_pending_writes(), "the reply would overtake those of earlier writes");
   const Call call = Call::Of(batch, request);
   const MayBlock may_block = ThreadMayBlock();
   std::string& replies = batch.outcome.replies;
@@ -324,6 +326,7 @@ class ReadBarrier final : private raft::ReadWaiter {
  public:
   // Returns false if the node refuses the read. Call this once.
   bool Pass(raft::Node& node) {
+    KIWI_DCHECK(!HoldsStripes(), "a thread that holds stripes must not wait");
     node.AwaitRead(this);
     for (;;) {
       {

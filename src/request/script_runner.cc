@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/thresholds.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
@@ -135,6 +136,7 @@ std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
 std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
                                                 const ScriptTarget& target) {
   const Call call = Call::Of(batch, request);
+  KIWI_DCHECK(!batch.has_pending_writes(), "the reply would overtake those of earlier writes");
   const MayBlock may_block = ThreadMayBlock();
   keyspace::StripeSet stripes = commands::NamedStripes(call.args);
   if (target.program != nullptr) {

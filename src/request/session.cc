@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/thresholds.h"
@@ -267,6 +268,7 @@ void Session::BeginPass(int64_t now_ns) {
 }
 
 void Session::Submit(int64_t now_ns, bool again) {
+  KIWI_DCHECK(!in_flight_, "a connection has at most one batch in flight");
   UpdateRecord();
   UpdateUnsent();
   in_flight_ = true;
@@ -295,6 +297,7 @@ void Session::Resubmit() {
 
 // Takes the batch back after a pass, sends its replies, and starts the next pass.
 void Session::RunOnLoop() {
+  KIWI_DCHECK(in_flight_ && !paused_, "a batch has returned that was not handed on");
   PassOutcome& outcome = batch_.outcome;
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (!outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
