@@ -92,14 +92,24 @@ def test_a_connection_sees_its_own_writes(cluster):
 
 
 def expire_before_bound(cluster, client, key, bound_ms):
-    """Without active expiry the replicated clock lags, as it does just after a restart of all nodes."""
+    """Leaves a key that expired more than `bound_ms` ago but is still visible, and sets the client to that bound.
+
+    Any log entry would advance the replicated clock and so hide the key. Without active expiry and checksum entries the
+    clock lags, as it does just after a restart of all nodes.
+    """
     for server in cluster.servers:
         ok(server.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+        set_option(server, "raft.checksum-interval-ms", 0)
+    ok(client.command("CLIENT", "CONSISTENCY", "ANY"))
+
+    def outlives_bound():
+        ok(client.command("SET", key, "v", "PX", 100))
+        expiry_ms = unix_ms(client) + 100
+        # The margin allows for a follower's clock that steps back to the leader's.
+        wait_until("the bound has passed", lambda: unix_ms(client) > expiry_ms + bound_ms + 300)
+        return client.command("GET", key) == b"v"
+    wait_until("the expired key is still visible", outlives_bound)  # A new cluster logs a few entries of its own.
     ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", bound_ms))
-    ok(client.command("SET", key, "v", "PX", 100))
-    expiry_ms = unix_ms(client) + 100
-    # The margin allows for a follower's clock that steps back to the leader's.
-    wait_until("the bound has passed", lambda: unix_ms(client) > expiry_ms + bound_ms + 300)
 
 
 def test_a_bounded_read_sees_no_key_that_expired_before_its_bound(cluster):
@@ -128,9 +138,11 @@ def test_a_bounded_read_that_cannot_delete_an_expired_key_is_refused(cluster):
     _, (node, _) = followers(cluster)
     with node.client() as client:
         expire_before_bound(cluster, client, "session", BOUND_MS)
+        assert node.command("GET", "other") is None  # A linearizable read renews the node's proof of freshness.
         cut_off(cluster, node)
-        reply = client.command("GET", "session")
-        assert isinstance(reply, RespError) and reply.startswith("MASTERDOWN "), reply
+        other, expired = client.pipeline([("GET", "other"), ("GET", "session")])
+        assert other is None, "the node is fresh enough, so only the expired key can cause a refusal"
+        assert isinstance(expired, RespError) and expired.startswith("MASTERDOWN "), expired
 
 
 @pytest.mark.slow
