@@ -12,7 +12,7 @@ namespace kiwi::keyspace {
 // The options lfu-log-factor and lfu-decay-time.
 struct FrequencyScale {
   int64_t log_factor = 10;
-  int64_t decay_minutes = 1;  // idle time per decrement; 0: never
+  int64_t decay_minutes = 1;  // idle minutes per decrement; 0 disables decay
 };
 
 class Access {
@@ -20,7 +20,7 @@ class Access {
   // A new key starts above 0, so that it is not evicted first.
   static constexpr uint8_t kNewFrequency = 5;
 
-  Access() = default;  // unknown
+  Access() = default;  // an unknown access time
   explicit Access(uint32_t second, uint8_t frequency = kNewFrequency)
       : bits_((second & kSecondMask) | uint32_t{frequency} << kSecondBits) {}
   static Access FromBits(uint32_t bits) {
@@ -30,8 +30,8 @@ class Access {
   }
   uint32_t bits() const { return bits_; }
 
-  // Returns the seconds since the last access, modulo 194 days. An access in the future (clock
-  // skew) gives 0.
+  // Returns the seconds since the last access, modulo 194 days. Returns 0 if clock skew puts that
+  // access in the future.
   uint32_t IdleSeconds(uint32_t now_s) const {
     const uint32_t idle = (now_s - bits_) & kSecondMask;
     return bits_ == 0 || idle > kIdleMax ? 0 : idle;
@@ -58,9 +58,8 @@ class Access {
     return Access(now_s, frequency);
   }
 
-  // Returns the state after one more use. The lrfu eviction policies store a count of up to seven
-  // uses in the bits of the LFU counter. After the first use, at most one use per second is
-  // counted.
+  // Returns the state after one more use, for the lrfu eviction policies. They count up to seven
+  // uses in the bits of the LFU counter, and after the first use at most one per second.
   Access Used(uint32_t now_s) const {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));

@@ -52,7 +52,8 @@ void Blob::Resize(size_t size, bool exact) {
   const size_t kept = std::min(size, size_);
   WillChange(kept, size_ - kept);  // the truncated part
   if (size > capacity_ || (exact && AllocationSize(size) < capacity_)) {
-    // Grow by the new size itself, but by no more than a megabyte plus an eighth of that size.
+    // Amortise growth: reserve twice the new size, but cap the spare capacity at 1 MiB plus an
+    // eighth of that size.
     size_t wanted = size;
     if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
     capacity_ = AllocationSize(wanted);
@@ -94,8 +95,8 @@ Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> 
   uint64_t size = 0;
   if (!in.GetVarint(&size) || size == 0 || size > UINT32_MAX) return nullptr;
   auto blob = std::make_unique<Blob>(home);
-  // The size is only a claim, so memory grows with the bytes that have arrived. Large steps keep
-  // the copying small.
+  // The size comes from untrusted input, so allocate in proportion to the bytes that have actually
+  // been read. Large steps keep the copying cheap.
   while (blob->size_ < size) {
     const size_t loaded = blob->size_;
     blob->Resize(std::min<size_t>(size, std::max(8 * loaded, size_t{1} << 20)), /*exact=*/true);

@@ -23,13 +23,14 @@ using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 class ValueImage {
  public:
   virtual ~ValueImage() = default;
-  // Writes what Body::Save would have written when the image was taken. The caller must hold no
-  // stripe; this locks the value's stripe for short periods.
+  // Writes what Body::Save would have written when the image was taken. The caller must not hold a
+  // stripe lock, because this may briefly take the value's.
   virtual void Save(ValueSink& out) = 0;
 };
 
-// Reference counted: the object holds one reference, and a checkpoint or cursor may hold more. A
-// body is changed only through its object, under the stripe's exclusive lock.
+// The base class of all values stored outside their Object. A body is reference counted: the object
+// holds one reference, and checkpoints and cursors may hold more. It is changed only through its
+// object, under the stripe's exclusive lock.
 class Body {
  public:
   explicit Body(int home) : home_(static_cast<uint8_t>(home)) {}
@@ -37,8 +38,9 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // Returns the stripe that guards the body. A move to another stripe holds both stripes
-  // exclusively, so the result stays valid while the caller holds the returned stripe.
+  // Returns the stripe whose lock guards the body. RENAME may move the body to another stripe, but
+  // locks both exclusively to do so. The result is therefore stable while the caller holds that
+  // stripe.
   int home() const { return home_.load(std::memory_order_acquire); }
   void set_home(int stripe) {
     home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
@@ -54,7 +56,7 @@ class Body {
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
   // Passes a few dozen allocations to `move`, starting at element `first`. Returns the element to
-  // continue from, or 0 at the end. Requires the stripe, exclusively, and a body that is not
+  // continue from, or 0 at the end. The stripe must be held exclusively, and the body must not be
   // shared.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 

@@ -21,7 +21,8 @@
 
 namespace kiwi::keyspace {
 
-// Used by one thread, which must hold no stripe except during construction.
+// A cursor belongs to one thread. That thread holds the body's stripe while it constructs the
+// cursor, and must hold no stripe when it uses or destroys it.
 class BodyCursor {
  public:
   // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's
@@ -43,7 +44,6 @@ class BodyCursor {
 
  private:
   friend class PiecedBody;
-  // Calls `run` with the body's stripe held.
   void Held(FunctionRef<void()> run);
 
   Keyspace& keyspace_;

@@ -28,11 +28,11 @@ struct Cause {
   std::string_view command;                       // "client|getname" form, lower case
   uint64_t client_id = 0;                         // 0 unless the client is connected to this node
   std::span<const std::string_view> args = {};    // including the command's name
-  mutable std::array<KeyEvent, 2> reported = {};  // keyspace events of the next change
-  mutable ChangeListener* at_end = nullptr;       // its OnCommandDone is called after the handler
+  mutable std::array<KeyEvent, 2> reported = {};  // keyspace events for the next change
+  mutable ChangeListener* at_end = nullptr;       // gets OnCommandDone after the handler
   mutable uint64_t last_key = 0;                  // hash of the last key that the command changed
-  // Non-null while Keyspace::FollowCommands is on. A handler whose result does not follow from its
-  // arguments adds deterministic commands with the same effect here.
+  // Non-null while Keyspace::FollowCommands is on. If a handler's effect cannot be reproduced from
+  // its arguments alone, it appends deterministic commands with the same effect here.
   std::vector<std::vector<std::string>>* effects = nullptr;
   mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
 };
@@ -48,7 +48,8 @@ struct KeyChange {
   std::optional<Type> old_type = {};  // absent if there was no such key
 };
 
-// Describes expired fields that a command has removed from a live hash, before its own changes.
+// Describes the expired fields that a command removed from a live hash before it made its own
+// changes.
 struct ExpiredFields {
   size_t count = 0;
   bool followed = false;  // Whether `names` is filled (see Edit::followed).
@@ -83,7 +84,7 @@ class ChangeListener {
   // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
   // The entry being applied publishes a Pub/Sub message. Each node delivers it to its own
-  // subscribers, but only after the earlier messages that `barrier` stands for (see
+  // subscribers, after all the earlier messages that `barrier` identifies (see
   // PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/, uint64_t /*barrier*/) {}
@@ -132,7 +133,8 @@ class SlotWatch {
     virtual void OnKeysReplaced() = 0;
   };
 
-  // Returns null if no slots migrate. The listener stays valid while the caller holds a stripe.
+  // Returns null unless slots are migrating. The listener stays valid while the caller holds a
+  // stripe.
   Listener* listener() const { return listener_.load(std::memory_order_relaxed); }
   // The caller holds all stripes, at least shared.
   void set_listener(Listener* listener) { listener_.store(listener, std::memory_order_relaxed); }

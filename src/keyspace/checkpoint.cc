@@ -28,11 +28,22 @@ namespace kiwi::keyspace {
 
 // --- the writer ---
 //
-// Writes checkpoints, one at a time. The writer's thread walks all leaves and saves their objects
-// as pages. If the applier changes an object before the walk reaches it, the applier saves that
-// object into a queue (ObjectSaver), which the writer's thread drains before it continues. Large
-// values are never copied under a lock: they are captured as an image, which the writer's thread
-// saves later.
+// Writes checkpoints, one at a time.
+//
+// A checkpoint must contain the keyspace exactly as it was at Begin, although writing it takes long
+// and the applier keeps changing keys. Kiwi does not fork. Instead, Begin increments the checkpoint
+// number, which implicitly marks every existing object as unsaved (see Leaf::marked_for). The
+// writer's thread then walks all leaves, and saves their unsaved objects as pages. If the applier
+// is about to change or remove an object that is still unsaved, it first saves the old value into a
+// queue (ObjectSaver), which the writer's thread drains as it goes.
+//
+// Whichever thread saves an object clears its mark, under the stripe's lock, and objects created
+// after Begin never get one. So the file contains each object that existed at Begin exactly once,
+// with the value that it had then. FLUSHDB and SWAPDB need no special care, because they replace or
+// exchange whole Database objects, and the writer keeps references to those that it began with.
+//
+// Large values are never copied under a lock. They are captured as a ValueImage, which the writer's
+// thread saves later.
 
 class CheckpointWriter final : public ObjectSaver {
  public:
@@ -44,8 +55,8 @@ class CheckpointWriter final : public ObjectSaver {
   Status Run(const CheckpointPace& pace);
   // Makes a running Run end soon with kAborted. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
-  // Detaches from the keyspace so that another writer can take over. Requires all stripes,
-  // exclusively, and no Run.
+  // Detaches from the keyspace so that another writer can take over. The caller holds all stripes
+  // exclusively, and Run must not be in progress.
   void Detach();
 
   // See Checkpointer::FallsBehind.
@@ -87,15 +98,14 @@ class CheckpointWriter final : public ObjectSaver {
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
   Status WriteWalked() KIWI_EXCLUDES(write_mu_);
-  // Writes the oldest element of portions_, if there is one. Never writes large_, which only the
-  // thread in Run does.
+  // Writes the oldest element of portions_, if there is one. The applier may call this too, but
+  // only the thread in Run writes large_.
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
-  // Pauses for as long as `pace_` asks. Meanwhile, writes each element of portions_ that has filled
-  // up.
+  // Pauses for as long as `pace_` asks, but keeps writing full portions of the queue meanwhile.
   Status KeepPace() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   void Forget();
 
@@ -132,7 +142,7 @@ class CheckpointWriter final : public ObjectSaver {
 
   Mutex waiting_mu_;  // taken with stripes held
   ValueEncoder queue_encoder_ KIWI_GUARDED_BY(waiting_mu_);
-  // The queue: old values that the applier has saved, in portions that each take one write.
+  // The queue of old values that the applier has saved, split into portions of one write each.
   std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);
   std::atomic<size_t> waiting_bytes_{0};  // size of portions_; written under waiting_mu_
@@ -140,14 +150,14 @@ class CheckpointWriter final : public ObjectSaver {
 
 namespace {
 
-// The applier may be waiting for the stripe that the writer holds, so the writer unlocks it at
-// either limit.
+// The writer releases a stripe as soon as it reaches either of these limits, because the applier
+// may be waiting for it.
 constexpr int kLeavesPerHold = 32;
 constexpr size_t kBytesPerHold = 32 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as images.
 constexpr auto kPauseMax = std::chrono::milliseconds(20);
 constexpr auto kQueuePollInterval = std::chrono::microseconds(100);
-constexpr int64_t kLongWaitNs = 1'000'000'000;  // A longer wait of the applier causes a warning.
+constexpr int64_t kLongWaitNs = 1'000'000'000;  // Warn if the applier waits this long.
 
 }  // namespace
 
@@ -358,7 +368,7 @@ std::string CheckpointWriter::EncodeCells() const {
 }
 
 Status CheckpointWriter::WriteStripe(uint32_t database, int stripe) {
-  uint16_t slot = 0;  // in the stripe
+  uint16_t slot = 0;  // index within the stripe
   uint64_t from = 0;  // the first hash of the next leaf
   while (slot < kSlotsPerStripe) {
     {

@@ -1,6 +1,7 @@
-// Persists the keyspace. A checkpoint is a file with the state at one applied index. It begins
-// between two entries, is written by a background thread while the applier continues, and
-// atomically replaces the previous one.
+// Saves the keyspace to disk and loads it. A checkpoint is a file with the state at one applied
+// index. It begins between two entries, is written by a background thread while the applier
+// continues, and atomically replaces the previous one. checkpoint.cc explains how it stays
+// consistent.
 #pragma once
 
 #include <cstdint>
@@ -42,12 +43,12 @@ class Checkpointer {
   // threads. Call it once, first. Without a checkpoint, the result has applied_index 0.
   Result<CheckpointMeta> Load(int threads);
 
-  // Freezes the state, in some microseconds per database. The caller holds all stripes exclusively.
-  // Only one checkpoint may be in progress.
+  // Freezes the state, which takes a few microseconds per database. The caller holds all stripes
+  // exclusively. Only one checkpoint may be in progress.
   void Begin(CheckpointMeta meta);
-  // Durably writes the state that Begin froze. Takes shared stripe locks for some tens of
-  // microseconds at a time. After an error, the previous checkpoint stays valid. Without `pace`, it
-  // never pauses.
+  // Durably writes the state that Begin froze. It holds a shared stripe lock for tens of
+  // microseconds at a time, and pauses only if `pace` asks it to. After an error, the previous
+  // checkpoint stays valid.
   Status Run(const CheckpointPace& pace = {});
 
   // For tests: replaces the data in memory with the last complete checkpoint, as a restart would.
@@ -72,12 +73,12 @@ class Checkpointer {
 
   struct Progress {
     bool running = false;
-    uint64_t applied_index = 0;  // of the last complete checkpoint
+    uint64_t applied_index = 0;  // index of the last complete checkpoint
     uint64_t pages_written = 0;  // by the last or current run
     uint64_t bytes_written = 0;
-    int64_t duration_ms = 0;       // of the last complete checkpoint
+    int64_t duration_ms = 0;       // duration of the last complete checkpoint
     uint64_t unsaved_changes = 0;  // changes since the last complete checkpoint
-    int64_t running_ms = -1;       // age of the checkpoint being written; -1: none
+    int64_t running_ms = -1;       // age of the checkpoint being written, or -1
   };
   Progress progress() const;  // any thread
 

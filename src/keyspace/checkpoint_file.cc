@@ -52,8 +52,7 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that was introduced after the checkpoint was written is missing here, and keeps its
-  // default.
+  // A setting that is newer than the checkpoint is not listed here, so it keeps its default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {
@@ -162,8 +161,8 @@ namespace {
 constexpr uint32_t kContentsBytesMax = 64 << 20;
 // Smaller blocks are not worth compressing.
 constexpr size_t kCompressedBytesMin = 512;
-// After a block fails to compress, the next blocks of its kind, this many, are stored without
-// trying.
+// After a block fails to compress, this many blocks of the same kind are stored without an attempt
+// to compress them.
 constexpr int kSkipIncompressible = 7;
 
 std::string EncodeHeader(const BlockHeader& header) {
@@ -262,7 +261,7 @@ Status BlockWriter::AppendBlock(BlockKind kind, std::string_view contents, bool 
   return file_->Append(stored);
 }
 
-// Returns a view of compressed_, or nullopt unless compression saves an eighth.
+// Returns a view of compressed_, or nullopt if compression would save less than an eighth.
 std::optional<std::string_view> BlockWriter::Compress(BlockKind kind, std::string_view contents) {
   if (contents.size() < kCompressedBytesMin) return std::nullopt;
   int& skipped = blocks_to_skip_[kind];
@@ -334,8 +333,8 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
 
 Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   std::vector<Run> runs;
-  // 1 + index in `runs` of the latest large value or upload. Other blocks may lie between its
-  // blocks.
+  // One plus the index in `runs` of the latest large value or upload, or 0. It is tracked
+  // separately because its blocks may be interleaved with blocks of other kinds.
   size_t large = 0;
   bool ended = false;
   uint32_t number = 0;

@@ -41,8 +41,8 @@ struct StoredMeta {
   ChecksumSample checksum = {};
   bool has_expiring_fields = false;  // A field of some hash has a time to live.
 
-  // Lists the fields for base/fields.h. EncodeMeta writes the id and the settings separately,
-  // before them.
+  // The fields that base/fields.h serialises. EncodeMeta writes the id and the settings separately,
+  // before these.
   static auto Fields(auto& m) {
     return std::tie(m.applied_index, m.options.hash_seed, m.options.settled, m.databases, m.host,
                     m.checksum, m.has_expiring_fields);
@@ -68,8 +68,8 @@ void AppendObjectHead(const Object& object, std::string* out);
 // Returns false if the head is malformed or has an unknown type.
 bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 
-// Follows the object's head and the value's size in a kValues block if the value is stored inside
-// its Object, and not in a Body.
+// In a kValues block, this marker follows the object's head and the value's size if the value is
+// stored inline rather than in a Body.
 inline constexpr std::string_view kValueInside = "\x01";
 
 struct PageHead {
@@ -77,7 +77,7 @@ struct PageHead {
   uint16_t slot = 0;        // below kSlotCount
   uint64_t first_hash = 0;  // start of the leaf's hash range
   int depth = 0;
-  uint64_t count = 0;  // of objects
+  uint64_t count = 0;  // number of objects
 };
 // Appends a page of the objects that have inline values. Appends nothing if there are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
@@ -100,9 +100,9 @@ enum class BlockKind : uint8_t {
   kPages = 'P',       // see AppendPage
   kValues = 'V',      // values outside pages, each after its object's head
   kLargeValue = 'L',  // one value outside pages that spans several blocks
-  kScripts = 'S',     // scripts.h; missing if there are none
+  kScripts = 'S',     // scripts.h; omitted if there are no scripts
   kUpload = 'U',      // one upload (uploads.h), spanning several blocks
-  kEnd = 'E',         // the last
+  kEnd = 'E',         // exactly one, the last
 };
 
 struct BlockHeader {
@@ -112,13 +112,13 @@ struct BlockHeader {
 
   BlockKind kind = BlockKind::kEnd;
   uint8_t flags = 0;
-  uint32_t number = 0;          // in its file, from 0
-  uint32_t stored_bytes = 0;    // after the header
+  uint32_t number = 0;          // position in the file, counted from 0
+  uint32_t stored_bytes = 0;    // size of the data after the header
   uint32_t contents_bytes = 0;  // uncompressed
   uint64_t checksum = 0;        // covers the header, the stored bytes and the file's id
 };
 
-// Writes a checkpoint. One thread at a time.
+// Writes the blocks of a checkpoint file. Not thread-safe.
 class BlockWriter {
  public:
   // Maximum size of a block's contents, before compression.
@@ -143,13 +143,13 @@ class BlockWriter {
   uint32_t number_ = 0;
   uint64_t bytes_ = 0;
   std::string compressed_;
-  std::map<BlockKind, int> blocks_to_skip_;  // how many more are stored uncompressed
+  std::map<BlockKind, int> blocks_to_skip_;  // blocks left to store uncompressed, by kind
 };
 
 // Reads a complete checkpoint, even after a newer one has replaced it. Thread-safe.
 class CheckpointFile {
  public:
-  // Returns kNotFound if there is none.
+  // Returns kNotFound if the file does not exist.
   static Result<std::unique_ptr<CheckpointFile>> Open(const storage::Files& files,
                                                       const std::string& name = kCheckpointName);
 
@@ -208,7 +208,7 @@ class CheckpointCopy {
   std::unique_ptr<storage::FileWriter> file_;
   StoredMeta meta_;
   uint64_t position_ = 0;
-  uint32_t number_ = 0;  // of the next block
+  uint32_t number_ = 0;  // number of the next block
   bool complete_ = false;
   bool finished_ = false;
 };

@@ -19,8 +19,8 @@ Status Corrupt(std::string why) {
   return {StatusCode::kCorruption, "checkpoint: " + std::move(why)};
 }
 
-// Runs task(0) to task(count - 1) on up to `threads` threads. Stops at the first error and returns
-// it.
+// Runs task(0) to task(count - 1) on up to `threads` threads. Returns the first error, after which
+// no further task starts.
 Status InParallel(int threads, size_t count, FunctionRef<Status(size_t)> task) {
   std::atomic<size_t> next{0};
   std::atomic<bool> failed{false};

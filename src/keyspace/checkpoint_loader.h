@@ -31,14 +31,14 @@ class CheckpointLoader {
   CheckpointLoader(Keyspace* keyspace, const CheckpointFile* file)
       : keyspace_(*keyspace), impl_(keyspace->impl()), file_(*file) {}
 
-  // Makes loading leave out unloadable keys and append them to `*dropped`, instead of failing at
-  // the first. Loading then uses one thread.
+  // Makes the loader skip unloadable keys and append them to `*dropped`, instead of failing at the
+  // first one. Loading is then single-threaded.
   void DropUnloadable(std::vector<UnloadableKey>* dropped) { dropped_ = dropped; }
 
   // After an error, the keyspace is partly filled and may only be destroyed.
   Status Load(int threads);
-  // Visits all keys with little memory: loads one small part at a time, and calls `visit` while the
-  // keyspace holds only that part. Scripts are loaded first and stay.
+  // Lets the caller inspect all keys with little memory. Loads one small part at a time, and calls
+  // `visit` while the keyspace holds only that part. Scripts are loaded first, and stay loaded.
   Status LoadInParts(FunctionRef<Status()> visit);
 
  private:
@@ -56,8 +56,8 @@ class CheckpointLoader {
   // Calls `load` repeatedly until the run's bytes are used up. Each call consumes one value.
   Status ReadValues(const CheckpointFile::Run& run, FunctionRef<Status(ValueSource&)> load) const;
   Status LoadValue(ValueSource& in);
-  // These load an object with an inline value (LoadInside) or a Body (LoadBeside). They return null
-  // if the value is malformed.
+  // LoadInside loads an object with an inline value, and LoadBeside one with a Body. Both return
+  // null if the value is malformed.
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
   // Returns null if the value is malformed. `size` is nullopt if the value extends to the end of

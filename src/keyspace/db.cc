@@ -199,10 +199,10 @@ namespace {
 
 constexpr std::string_view kLastFlushRecord = "shard:last-flush";
 
-// One call of Scan ends after it has skipped this many expired keys.
+// A call of Scan returns early once it has skipped this many expired keys.
 constexpr size_t kScanPassMax = 4096;
 
-// Attempts to draw a key that has not expired.
+// How often DrawKey tries to draw a key that has not expired.
 constexpr int kRandomTries = 100;
 
 template <typename Field>
@@ -271,7 +271,7 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// Marks the keys of `contents` as modified in this database, for WATCH. If they are too many,
+// Marks the keys of `contents` as modified in this database, for WATCH. If there are too many,
 // raises *floor instead.
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
@@ -365,8 +365,8 @@ const Object* Db::FirstKey() const {
   return first;
 }
 
-// Where a call stops must not depend on leaf boundaries, because the same keys may be split into
-// different leaves on different nodes.
+// The point at which a call stops must not depend on leaf boundaries, because different nodes may
+// split the same keys into different leaves.
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);

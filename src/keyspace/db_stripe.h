@@ -32,14 +32,14 @@ class ObjectSaver {
 
 // Connects all DbStripes to the running checkpoint. Changed only with all stripes held exclusively.
 struct CheckpointHook {
-  uint32_t number = 1;           // number of the latest checkpoint since the start
-  ObjectSaver* saver = nullptr;  // for the latest checkpoint, which may have ended
+  uint32_t number = 1;           // incremented by each checkpoint that begins
+  ObjectSaver* saver = nullptr;  // the latest checkpoint's saver, even after it has ended
 };
 
 class DbStripe {
  public:
-  // State shared by the DbStripes that have the same stripe index, one per database. Its pointers
-  // outlive them.
+  // State shared by the DbStripes of all databases that have the same stripe index. The objects
+  // that it points to outlive those DbStripes.
   struct Shared {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
@@ -56,18 +56,17 @@ class DbStripe {
 
   // --- changes ---
 
-  // Call before an object of the leaf changes or is replaced, so that a running checkpoint can save
-  // it.
+  // Call before the object is changed or replaced, so that a running checkpoint can save it.
   void ObjectChanging(Leaf& leaf, const Object& object);
   void Insert(uint16_t slot, uint64_t hash, Object* object);
-  // Takes the i-th object out of the leaf for the hash; the caller owns it.
+  // Removes the i-th object from the leaf that covers `hash`. The caller owns the result.
   Object* RemoveAt(uint16_t slot, uint64_t hash, size_t i);
   // Replaces the i-th object with one of the same key. The caller owns the old one.
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
   // Call after an object's expiry changed in place. Either time may be kNoExpiry.
   void ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms);
-  // Call UntrackFields before, and TrackFields after, an in-place change to the expiry times of
-  // fields.
+  // Call UntrackFields before changing the expiry times of a hash's fields in place, and
+  // TrackFields afterwards.
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
@@ -87,8 +86,8 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
-  // Counts all keys, or with `expiring` those with a time to live. Here and below, the slots in
-  // `without` are skipped.
+  // Counts all keys, or with `expiring` only those that have a time to live. All methods that take
+  // `without` skip the slots in that mask.
   uint64_t Count(bool expiring, const SlotMask& without) const;
   // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
   // return false, when `visit` returns false.
@@ -97,7 +96,7 @@ class DbStripe {
   void ForEachInOrder(const SlotMask& without, FunctionRef<bool(const Object&)> visit) const;
   // Returns the n-th object in the order of ForEachInOrder. Requires n < Count(false, without).
   const Object* Nth(uint64_t n, const SlotMask& without) const;
-  // Appends up to `limit` objects that have expired, or have a field that has.
+  // Appends up to `limit` objects that have expired or have an expired field.
   void CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
                   std::vector<const Object*>* out) const;
   // Implements Keyspace::SampleKeys for this database. Requires Count(expiring, without) > 0.
@@ -122,9 +121,10 @@ class DbStripe {
   std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // sums to expiring_
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
-  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // with this object's size, sums to bytes_
+  // Memory by slot. These values plus the size of this object add up to bytes_.
+  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};
   // For each slot, a lower bound on its expiry times, as in Leaf::min_due. Null until a key or
-  // field gets one.
+  // field in this stripe gets a time to live.
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;
   std::array<SlotTable, kSlotsPerStripe> tables_;
 };

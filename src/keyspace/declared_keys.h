@@ -1,5 +1,5 @@
-// Lets debug builds assert that a command touches only its declared keys, which are those that the
-// ACL checked.
+// Lets debug builds assert that a command touches only the keys that it declares, because those are
+// the ones that the ACL has checked.
 #pragma once
 
 #include <algorithm>
@@ -16,7 +16,7 @@ class DeclaredKeys {
  public:
   using Keys = std::optional<std::vector<std::string_view>>;  // nullopt allows every key.
 
-  // The texts of the keys must outlive the object.
+  // The bytes of the keys must outlive this object.
   explicit DeclaredKeys(Keys keys) : keys_(std::move(keys)), outer_(std::exchange(current_, this)) {
     if (keys_) std::ranges::sort(*keys_);
   }

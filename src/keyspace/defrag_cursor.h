@@ -15,9 +15,10 @@ class Leaf;
 class DefragCursor {
  public:
   // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is
-  // locked. Returns false once all databases have been visited; the next call starts over. No log
-  // entry may be applied during the call, because the applier prefetches objects without taking
-  // locks.
+  // locked. Returns false once all databases have been visited; the next call starts over.
+  //
+  // No log entry may be applied during the call, because the applier prefetches objects without
+  // taking locks.
   bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:

@@ -1,10 +1,11 @@
 // Collects the keys that a read finds to have expired since the last log entry.
 //
-// Reads, like writes, decide expiry by AccessContext::now_ms, the replicated clock at the last log
-// entry. But time passes while nobody writes. A key that has expired since that entry must not be
-// shown as alive, because it is past its time. Nor may it be shown as gone, because a node with a
-// slower clock could still show it later. So the read records such keys here. The read's caller
-// then drops the result, deletes the keys through the log, and runs the read again.
+// Reads, like writes, decide whether a key has expired by AccessContext::now_ms, which is the
+// replicated clock at the last log entry. But time also passes while nobody writes. A read must not
+// return a key that has expired since that entry, because its time is up. It must not report the
+// key as missing either, because a node with a slower clock could still return it afterwards. So
+// the read records such keys here, and its caller discards the result, deletes the keys through the
+// log, and runs the read again.
 //
 // A hash is also recorded if one of its fields has expired. The deletion then keeps the hash, but
 // its log entry advances the replicated clock past the field's expiry.
@@ -24,7 +25,7 @@ namespace kiwi::keyspace {
 // One object per read. Not thread-safe.
 class DueKeys {
  public:
-  // Limits on the keys that one read records. The first key is recorded whatever its size.
+  // Limits on the keys that one read records. The first key is recorded regardless of its size.
   static constexpr size_t kMaxKeys = 64;
   static constexpr size_t kMaxBytes = 64 << 10;
 
@@ -38,8 +39,8 @@ class DueKeys {
   DueKeys(const DueKeys&) = delete;
   DueKeys& operator=(const DueKeys&) = delete;
 
-  // Returns the current time. The clock is read once, on first use, so a read without expiring keys
-  // skips it.
+  // Returns the current time. The clock is read only once, on first use, so a read that meets no
+  // expiring key does not pay for it.
   int64_t now_ms() {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;
@@ -54,7 +55,7 @@ class DueKeys {
 
   // Returns true if an object has expired since the last entry.
   bool any() const { return overdue_ms_ >= 0; }
-  // Returns how long ago the first of those objects expired, or -1 if there is none.
+  // Returns how long the most overdue object has been expired, or -1 if any() is false.
   int64_t overdue_ms() const { return overdue_ms_; }
   // The recorded keys, including any that had expired before the last entry.
   const std::vector<Key>& expired() const { return expired_; }

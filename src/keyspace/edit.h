@@ -13,8 +13,8 @@
 
 namespace kiwi::keyspace {
 
-// The key's stripe must be held exclusively, and the key's bytes must outlive the Edit. Meanwhile,
-// the key may be changed only through this object.
+// The key's stripe must be held exclusively, and the key's bytes must outlive the Edit. While the
+// Edit exists, the key must not be changed in any other way.
 class Edit {
  public:
   Edit(Db& db, std::string_view key);
@@ -32,12 +32,11 @@ class Edit {
   void Touch();
   // Hides the change from WATCH, unless it creates the key.
   void KeepUnwatched() { watched_ = false; }
-  // Call after an in-place change, with the change in the value's memory.
+  // Call after an in-place change, with the number of bytes by which the value grew or shrank.
   void AddBytes(int64_t delta) { stripe_->AddBytes(slot_, delta); }
   // Call right after an in-place change to the expiry times of the value's fields.
   void FieldExpiriesChanged();
-  // Adds the expired fields to the statistics, and reports them to the ChangeListener and the
-  // SlotWatch.
+  // Counts the expired fields, and reports them to the ChangeListener and the SlotWatch.
   void ReportExpired(const ExpiredFields& fields);
   // Returns true if ExpiredFields::names must be filled, because a replica or a keyspace
   // notification needs them.
@@ -48,26 +47,26 @@ class Edit {
   int home() const { return StripeOf(slot_); }  // Body::home for new bodies
   uint64_t hash_seed() const { return impl_.options.hash_seed; }
   const KeyspaceOptions& options() const { return impl_.options; }
-  // Returns the Access for a new value: used now, with the old value's frequency.
+  // Returns the Access for a new value: the current time, with the old value's frequency.
   Access access() const {
     return object_ != nullptr ? object_->access().At(now_s_) : Access(now_s_);
   }
 
   // Replaces the value with an inline one. `value` may point into the old value.
   void Put(Object::Shape shape, std::string_view value);
-  // Puts a value with a body, and takes ownership of the body.
+  // Replaces the value with `body`, and takes over the caller's reference to it.
   void PutBody(Object::Shape shape, Body* body);
-  // Stores a packed collection, and keeps the time to live. A short block is stored inline with
-  // `encoding`, and a long one in a Blob with `encoding` + 1.
+  // Stores a packed collection, and keeps the key's time to live. A short block is stored inline
+  // with `encoding`, and a long one in a Blob with `encoding` + 1.
   void PutBlock(Type type, uint8_t encoding, std::string_view block);
-  // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null. See
-  // Uploads::Adopt.
+  // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null if there is
+  // none (see Uploads::Adopt).
   Blob* AdoptUpload(std::string_view bytes) const { return impl_.uploads.Adopt(bytes); }
   // Changes the shape and the value's size. Keeps the common prefix of the value, and the body if
   // both shapes have one. The key must exist.
   void Reshape(const Object::Shape& shape, size_t value_size);
   void Remove();
-  // Takes the object out; the caller owns it, with its body.
+  // Removes the key without freeing its object. The caller owns the object and its body.
   Object* Release();
   // Frees removed parts of the value in the background.
   void Discard(std::shared_ptr<void> garbage);

@@ -23,10 +23,10 @@
 
 namespace kiwi::keyspace {
 
-// Records when keys were last modified, for WATCH. Keys share a fixed number of cells by hash, and
-// each cell holds the log index of the latest change to any of its keys. EXEC checks the cells
-// during apply, so they are replicated state and part of checkpoints. One object per stripe,
-// guarded by its lock.
+// Records when keys were last modified, for WATCH. Keys are hashed into a fixed number of cells,
+// and each cell holds the log index of the latest change to any of its keys. EXEC checks the cells
+// while it is applied, so they are replicated state and are saved in checkpoints. Each stripe has
+// one ModifiedCells, guarded by its lock.
 class ModifiedCells {
  public:
   static constexpr size_t kCells = 1024;
@@ -39,7 +39,6 @@ class ModifiedCells {
     if (cells_ == nullptr) cells_ = std::make_unique<uint64_t[]>(kCells);
     cells_[cell] = std::max(cells_[cell], log_index);
   }
-  // Prefetches a cell for Note().
   void Prefetch(size_t cell) const {
     if (cells_ != nullptr) __builtin_prefetch(&cells_[cell], /*write=*/1);
   }
@@ -52,18 +51,18 @@ class ModifiedCells {
 
 class KeyCursor;
 
-// For changes that affect too many keys to record in ModifiedCells: the log indexes at which all
-// keys of a database count as modified.
+// The log indexes at which all keys of a database count as modified. FLUSHDB and SWAPDB raise them
+// if they affect too many keys to record each one in ModifiedCells.
 struct ModifiedFloors {
   uint64_t flushed = 0;  // applies only to keys that existed
   uint64_t swapped = 0;  // applies to all keys, including missing ones
 };
 
-// The contents of a logical database. FLUSHDB replaces it by a new one with another id, and SWAPDB
-// exchanges two, so neither touches a key.
+// The contents of a logical database. FLUSHDB replaces the whole object with a new one, and SWAPDB
+// exchanges two of them, so neither has to change individual keys.
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
-  const uint32_t id;  // never used again by this process
+  const uint32_t id;  // unique within this process
   // Cursors to notify of created and removed keys. Changing the list requires all stripes (shared)
   // and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
@@ -92,20 +91,21 @@ struct Keyspace::Impl {
   DbStripe* FindStripe(int db, int stripe_index) {
     return database(db).stripes[static_cast<size_t>(stripe_index)].get();
   }
-  // Creates the stripe if it is missing. Requires its exclusive lock.
+  // Returns the DbStripe, and creates it if necessary. The stripe must be held exclusively.
   DbStripe& MakeStripe(Database& database, int stripe_index);
-  // Creates databases until there are `count`. Never removes any. All stripes held exclusively.
+  // Creates databases until there are `count`, and never removes any. The caller holds all stripes
+  // exclusively.
   void MakeDatabases(size_t count);
-  void StoreSettings(const KeyspaceOptions& from);  // Requires all stripes, exclusively.
-  void StoreHashSeed(uint64_t seed) {               // Requires all stripes, exclusively.
+  // StoreSettings and StoreHashSeed require all stripes to be held exclusively.
+  void StoreSettings(const KeyspaceOptions& from);
+  void StoreHashSeed(uint64_t seed) {
     std::atomic_ref(options.hash_seed).store(seed, std::memory_order_relaxed);
   }
-  // Returns the state that the stripes with this index share in all databases.
   DbStripe::Shared SharedWith(int stripe_index);
   void RaiseDatabaseChange(int db) {
     if (listener != nullptr) listener->OnDatabaseChanged(db);
   }
-  // Frees an object that left the keyspace, with its body.
+  // Frees an object that has been removed from the keyspace, and releases its body.
   void FreeObject(Object* object);
   void FreeBody(Body* body);
 

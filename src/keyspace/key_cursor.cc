@@ -9,7 +9,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Visiting a leaf or a slot without keys costs about as much as a key.
+// The cost of visiting a leaf or a slot, in keys: even an empty one costs about as much as a key.
 constexpr size_t kStepCost = 1;
 
 }  // namespace
@@ -75,8 +75,7 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
       if (!Visit(part, keys)) continue;
       part.frontier = kPassed;
     }
-    // With the frontier at kPassed, the applier adds no more notes, so they can be read without the
-    // lock.
+    // Once the frontier is kPassed, the applier adds no more notes, so reading them needs no lock.
     for (const auto& [key, note] : part.notes) {
       if (note.existed && IsLive(key, note.expire_at_ms)) keys->Add(key);
     }

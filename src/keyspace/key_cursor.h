@@ -1,5 +1,5 @@
-// A cursor over the keys that a database had at one moment. It holds one stripe at a time, for a
-// bounded number of keys, so writes never wait long.
+// A cursor over the keys that a database had at one point in time. It locks one stripe at a time,
+// for a bounded number of keys, so writes never wait long.
 //
 // The cursor is created with all stripes held. From then on, the applier reports each key that is
 // created or removed, and the cursor makes a note of the first such event for each key that it has
@@ -45,8 +45,8 @@ class KeyList {
 };
 
 struct KeyCursorLimits {
-  // Limits on the work per acquisition of a stripe lock. A leaf (up to 32 keys) is always visited
-  // whole.
+  // Limits on the work done while a stripe is locked. A leaf (up to 32 keys) is never split between
+  // two steps.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
   // Limits on the keys that the cursor remembers as created or removed. Beyond them, Next returns
@@ -55,14 +55,15 @@ struct KeyCursorLimits {
   size_t noted_bytes = 32 << 20;
 };
 
-// Used by one thread, which must hold no stripe except during construction. The keyspace must
-// outlive the cursor. After FLUSHDB, SWAPDB or a snapshot, the cursor continues on its original
-// database.
+// A cursor belongs to one thread, which must hold no stripe except during construction. The
+// keyspace must outlive the cursor. After FLUSHDB, SWAPDB or the installation of a snapshot, the
+// cursor continues to read the old contents.
 class KeyCursor {
  public:
   enum class Step : uint8_t { kMore, kEnd, kOverflow };
 
-  // Requires all stripes. The cursor uses db's AccessContext, whose `due`, if set, must outlive it.
+  // The caller holds all stripes. The cursor copies db's AccessContext, so its `due`, if set, must
+  // outlive the cursor.
   explicit KeyCursor(const Db& db, const KeyCursorLimits& limits = {});
   ~KeyCursor();  // Briefly takes all stripes, shared.
   KeyCursor(const KeyCursor&) = delete;
@@ -73,7 +74,7 @@ class KeyCursor {
   // changed than the limits allow; the cursor is then unusable.
   Step Next(KeyList* keys);
 
-  // --- the applier, before the change, with the key's stripe held exclusively ---
+  // --- called by the applier before the change, with the key's stripe held exclusively ---
   void KeyCreated(uint16_t slot, uint64_t hash, std::string_view key);
   void KeyRemoved(uint16_t slot, uint64_t hash, const Object& object);
 
@@ -83,7 +84,8 @@ class KeyCursor {
     bool existed;
     int64_t expire_at_ms;
   };
-  struct Part {             // guarded by the lock of its stripe
+  // The cursor's state for one stripe, guarded by that stripe's lock.
+  struct Part {
     uint64_t frontier = 0;  // SCAN cursor of the first unvisited key, or kPassed
     // Notes for the keys at or after the frontier that were created or removed.
     std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;
@@ -100,7 +102,7 @@ class KeyCursor {
   const AccessContext access_;
   const KeyCursorLimits limits_;
   std::shared_ptr<Database> database_;
-  int stripe_ = 0;  // the next to be visited
+  int stripe_ = 0;  // the next stripe to visit
   std::array<Part, kStripeCount> parts_;
   // Totals of Part::notes over all stripes. Only the applier accesses them.
   size_t noted_keys_ = 0;

@@ -22,8 +22,9 @@ namespace {
 // A body with more allocations than this is freed in the background, by the LazyFree.
 constexpr size_t kFreeInlineMax = 64;
 
-// Yields the core periodically, while no stripe is held. Otherwise the kernel would preempt a busy
-// thread every few milliseconds, possibly inside a stripe, and stall writes until it runs again.
+// Yields the CPU periodically. Call it while no stripe is held. Otherwise the kernel would preempt
+// a busy thread every few milliseconds, possibly while it holds a stripe, and writes would stall
+// until that thread runs again.
 void YieldPeriodically() {
   constexpr uint64_t kTurnNs = 300'000;
   static thread_local uint64_t since = 0;
@@ -162,8 +163,8 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
                   " keys, so databases stays at " + std::to_string(databases())};
     }
   }
-  // Lowering `databases` keeps the surplus ones, empty, because clients may still have them
-  // selected.
+  // If `databases` is lowered, keep the surplus databases, which are empty, because clients may
+  // still have them selected.
   impl_->MakeDatabases(static_cast<size_t>(wanted.databases));
   impl_->StoreSettings(wanted);
   return {};

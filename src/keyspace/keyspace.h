@@ -1,4 +1,4 @@
-// The data: in-memory databases of keys, split into lock stripes by hash slot.
+// The keyspace holds all data: in-memory databases of keys, split into lock stripes by hash slot.
 //
 // Locking. A stripe covers 256 consecutive slots in all databases. The caller of a command first
 // locks the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive
@@ -87,8 +87,8 @@ struct AccessContext {
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
 
-  // Convert between Unix time and the replicated clock, in which expiry times are stored. The
-  // results saturate, and a stored time is never negative.
+  // These convert between Unix time and the replicated clock, in which expiry times are stored. The
+  // results saturate, and a replicated time is never negative.
   int64_t FromUnixMs(int64_t unix_ms) const;
   int64_t ToUnixMs(int64_t at_ms) const;
 };
@@ -105,16 +105,15 @@ enum class LockMode : uint8_t {
 // StripeLock while holding one.
 class StripeLock {
  public:
-  // With MayBlock::kNo, takes the stripes only if that needs no waiting, and kShared acts as
-  // kSharedBriefly.
+  // With MayBlock::kNo, the constructor gives up instead of waiting for a stripe (see held()), and
+  // kShared acts as kSharedBriefly.
   StripeLock(Keyspace& keyspace, StripeSet stripes, LockMode mode,
              MayBlock may_block = MayBlock::kYes);
   ~StripeLock();
   StripeLock(const StripeLock&) = delete;
   StripeLock& operator=(const StripeLock&) = delete;
 
-  // Returns false if the constructor, with MayBlock::kNo, found a stripe busy. No stripe is held
-  // then.
+  // Returns false if a stripe was busy and waiting was not allowed. No stripe is held then.
   bool held() const { return held_; }
 
  private:
@@ -135,7 +134,8 @@ class Keyspace {
   Keyspace(const Keyspace&) = delete;
   Keyspace& operator=(const Keyspace&) = delete;
 
-  // The caller holds any one stripe, unless it knows that the settings cannot change concurrently.
+  // The caller must hold at least one stripe, unless it knows that the settings cannot change
+  // concurrently.
   const KeyspaceOptions& options() const;
   // Reads one setting from any thread: Get(&KeyspaceOptions::maxmemory).
   int64_t Get(int64_t KeyspaceOptions::* setting) const;
@@ -144,56 +144,54 @@ class Keyspace {
   uint64_t hash_seed() const;  // any thread; a snapshot may change it
   SharedMutex& stripe_mutex(int stripe);
 
-  // Changes the settings. Requires all stripes, exclusively. Returns kInvalidArgument, and changes
-  // nothing, if a value is out of range or a database to be dropped holds keys.
+  // Changes the settings. The caller holds all stripes exclusively. Returns kInvalidArgument, and
+  // changes nothing, if a value is out of range or a database to be dropped still holds keys.
   Status ChangeSettings(const KeyspaceOptions& wanted);
 
-  // Named texts that are equal on all nodes, such as the ACL users.
+  // Replicated name-value pairs outside the databases, such as the ACL users.
   Records& records();
   const Records& records() const;
 
   // The slots that this shard serves.
   SlotStates& slots();
   const SlotStates& slots() const;
-  // Returns the hook through which a slot migration observes writes.
+  // The hook through which a slot migration observes writes.
   SlotWatch& slot_watch();
 
   // Large arguments that come through the log in pieces.
   Uploads& uploads();
 
-  // Returns the running checksum of writes.
   WriteChecksum& checksum();
 
   // The stored scripts and functions. Thread-safe.
   ScriptStore& scripts();
 
-  // Call before the first command. The listener must outlive the last one.
+  // Call this before the first command. The listener must stay alive as long as commands run.
   void SetChangeListener(ChangeListener* listener);
   // While on, the ChangeListener gets OnCommandDone for every applied command, even one that
   // changes nothing. A command that is running during this call may be reported only in part.
   // Thread-safe.
   void FollowCommands(bool on);
-  // The applier calls these. They forward to the matching method of the ChangeListener, if there is
-  // one.
+  // The applier calls these to notify the ChangeListener, if one is set.
   void TellRecordApplied();
   void TellEntryApplied();
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
                      uint64_t barrier);
 
-  // Sets a callback that cursors run between their steps, through BetweenHolds, while their thread
-  // holds no stripe. Call this before the first read.
+  // Sets a callback for BetweenHolds. Cursors call BetweenHolds between their steps, while their
+  // thread holds no stripe. Call this before the first read.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
-  // Exchanges two databases (SWAPDB). All stripes held exclusively.
+  // Implements SWAPDB. The caller holds all stripes exclusively.
   void SwapDatabases(int a, int b, const AccessContext& access);
 
   // Replaces this keyspace's data, seed, settings and ModifiedCells with those of `loaded`. WATCH
   // stays exact, because the cells record when each key last changed. The old contents are freed in
   // the background.
   //
-  // Requires all stripes, exclusively, and no running checkpoint on either keyspace. `loaded` must
-  // have no other user, and may only be destroyed afterwards.
+  // The caller holds all stripes exclusively, and neither keyspace may have a running checkpoint.
+  // `loaded` must have no other user, and may only be destroyed afterwards.
   void TakeContents(Keyspace& loaded);
 
   // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired
@@ -214,17 +212,17 @@ class Keyspace {
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit) const;
 
-  // Bytes of all objects and tables, as accounted (for maxmemory and INFO). Any thread.
+  // Returns the memory of all objects and tables, as counted for maxmemory and INFO. Thread-safe.
   uint64_t memory_bytes() const;
-  // Returns the number of key changes since the start. A command counts each of its keys once. Any
-  // thread.
+  // Returns the number of key changes since the process started. A command counts each of its keys
+  // once. Thread-safe.
   uint64_t changes() const;
-  // These return how many keys and fields were removed since the start because they had expired.
-  // Any thread.
+  // These return how many expired keys and fields have been removed since the process started.
+  // Thread-safe.
   uint64_t expired_keys() const;
   uint64_t expired_fields() const;
   void CountExpiredFields(uint64_t count);
-  // Number of flushed or deleted values that the lazy-free thread has not freed yet. Any thread.
+  // Returns the number of flushed or deleted values that LazyFree has yet to free. Thread-safe.
   size_t pending_frees() const;
   uint64_t background_frees() const;  // since the start
 
@@ -240,8 +238,8 @@ class Keyspace {
   std::unique_ptr<Impl> impl_;
 };
 
-// A view of one database at one moment, under stripe locks that the caller holds. Cheap to
-// construct; create one for each command.
+// A view of one database at one point in time. The caller holds the necessary stripe locks. A Db is
+// cheap to construct, so create one for each command.
 //
 // Reads treat an expired key as missing and leave it in place. Mutations remove it first.
 class Db {
@@ -251,25 +249,25 @@ class Db {
   Keyspace& keyspace() const { return keyspace_; }
   int index() const { return index_; }
   const AccessContext& access() const { return access_; }
-  // Returns the time for display only (TTL, OBJECT IDLETIME). For a read, it keeps advancing
-  // between entries, unlike access().now_ms.
+  // Returns the time to use in replies such as those of TTL and OBJECT IDLETIME, never to decide
+  // expiry. For a read, it keeps advancing between entries, unlike access().now_ms.
   int64_t display_ms() const;
 
   // --- reads: the key's stripe is held, shared or exclusive ---
-  // Null if missing. Counts as an access (LRU/LFU).
+  // Returns null if the key is missing. Counts as an access for LRU and LFU.
   const Object* Find(std::string_view key) const;
   const Object* Look(std::string_view key) const;  // Like Find, but not an access (EXISTS, TTL).
   // Finds a key without counting an access, a hit or a miss. For internal use.
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
   bool HoldsExpired(std::string_view key) const;
-  // Record the key, or all keys, in access().due if they have expired, as a read of them would
-  // (due_keys.h). NoteAllExpired requires all stripes.
+  // NoteExpired records the key in access().due if it has expired, as a read of it would (see
+  // due_keys.h). NoteAllExpired does that for all keys, and requires all stripes.
   void NoteExpired(std::string_view key) const;
   void NoteAllExpired() const;
-  // Record the hash in access().due if a field that the read depends on has expired since the last
-  // log entry. NoteField checks one field's expiry time (or kNoExpiry), and NoteAllFields checks
-  // all fields.
+  // These record the hash in access().due if a field that the read depends on has expired since the
+  // last log entry. NoteField checks one field's expiry time, which may be kNoExpiry, and
+  // NoteAllFields checks all fields.
   void NoteField(const Object& hash, int64_t expire_at_ms) const;
   void NoteAllFields(const Object& object) const;
   // For WATCH: returns true if the key was modified after the log index `since`, even if it has the
@@ -280,13 +278,13 @@ class Db {
 
   // --- writes: the key's stripe is held exclusively ---
   bool Delete(std::string_view key);
-  // Removes the key if it has expired. Returns true only if the key's own time to live had passed,
-  // not its fields'.
+  // Removes the key if it has expired. Returns true only if the key's own time to live has passed,
+  // and false for a hash that was removed because all its fields had expired.
   bool DeleteExpired(std::string_view key);
   // Sets the key's expiry; returns false if the key is missing. As in Redis, a time in the past
   // deletes the key.
   bool SetExpiry(std::string_view key, int64_t at_ms);
-  bool ClearExpiry(std::string_view key);  // true if there was one
+  bool ClearExpiry(std::string_view key);  // Returns true if the key had an expiry.
   // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
   // missing. Requires both stripes.
   bool Rename(std::string_view from, Db& to_db, std::string_view to);
@@ -308,16 +306,19 @@ class Db {
   const Object* DrawKey(Random& random) const;
   const Object* FirstKey() const;  // in cursor order; null if none is live
   // Visits about `count` keys from `cursor` (0 at the start), and returns the next cursor (0 at the
-  // end). Visits fewer if thousands have expired. Each key that exists throughout a scan is
-  // visited, and exactly once unless keys are renamed. The order is by slot and then seeded hash,
-  // and results depend only on the set of keys, so a cursor stays valid across mutations, restarts
-  // and nodes. `only_slot` restricts the scan to one slot.
+  // end). It visits fewer if it meets thousands of expired keys. `only_slot` restricts the scan to
+  // one slot.
+  //
+  // Each key that exists throughout a scan is visited, and exactly once unless keys are renamed.
+  // Keys are ordered by slot and then by seeded hash, and results depend only on the set of keys.
+  // So a cursor stays valid across writes, restarts and nodes.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                 std::optional<uint16_t> only_slot = std::nullopt) const;
   // The following functions need only the slot's stripe, and also see hidden slots (slot_states.h).
   uint64_t CountInSlot(uint16_t slot) const;
   uint64_t BytesInSlot(uint16_t slot) const;
-  void ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const;  // false: stop
+  // Stops when `visit` returns false.
+  void ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const;
 
  private:
   friend class Edit;

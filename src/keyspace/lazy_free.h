@@ -1,5 +1,5 @@
-// Frees large garbage, such as a flushed database or a hash with a million fields, on a background
-// thread, so that no command waits for it.
+// Frees large structures, such as a flushed database or a hash with a million fields, on a
+// background thread, so that no command has to wait for that.
 #pragma once
 
 #include <atomic>

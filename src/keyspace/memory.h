@@ -47,8 +47,8 @@ T* ResizeArray(T* items, size_t old_count, size_t count) {
   return static_cast<T*>(moved);
 }
 
-// Halves the capacity of a vector that is at most a quarter full. Waiting for a quarter, not a
-// half, avoids a reallocation each time one element is added and removed.
+// Halves the capacity of a vector that is at most a quarter full. Shrinking as soon as it is half
+// full could reallocate each time one element is added and removed.
 template <typename T>
 void ShrinkIfSparse(std::vector<T>* items) {
   if (items->size() * 4 > items->capacity()) return;

@@ -53,13 +53,13 @@ class Object {
   bool has_expiring_fields() const { return (flags_ & kExpiringFieldsFlag) != 0; }
   // Returns true if the key or one of its fields has a time to live.
   bool may_expire() const { return (flags_ & (kExpiryFlag | kExpiringFieldsFlag)) != 0; }
-  // Returns when the key ceases to exist: at its own expiry or that of its last field. kNoExpiry
-  // means never.
+  // Returns when the key ceases to exist: when it expires itself, or when the last of its fields
+  // does. Returns kNoExpiry if that never happens.
   int64_t ends_at_ms() const { return has_expiring_fields() ? EndOfHashMs() : expire_at_ms(); }
   // Returns the earliest expiry time of the key and its fields, or kNoExpiry.
   int64_t due_at_ms() const { return has_expiring_fields() ? DueOfHashMs() : expire_at_ms(); }
   bool ExpiredAt(int64_t now_ms) const { return may_expire() && HasPassed(ends_at_ms(), now_ms); }
-  size_t memory_bytes() const;  // all allocations of key and value
+  size_t memory_bytes() const;  // including the body, if there is one
   Access access() const { return Access::FromBits(access_.load(std::memory_order_relaxed)); }
 
   // --- for keyspace/ only ---
@@ -106,7 +106,7 @@ class Object {
   const FieldExpiries* field_expiries() const {
     return has_expiring_fields() ? ExpiriesOfBody() : nullptr;
   }
-  size_t node_bytes() const;  // this allocation
+  size_t node_bytes() const;  // the object's own allocation, without its body
   void NoteAccess(Access access) const {
     if (access_.load(std::memory_order_relaxed) != access.bits()) {
       access_.store(access.bits(), std::memory_order_relaxed);

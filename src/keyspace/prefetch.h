@@ -1,6 +1,6 @@
-// Prefetches what a batch of keys is about to touch: table, directory, leaf, object, and an element
-// of a large collection. Each step runs for all keys before the next, so that their cache misses
-// overlap.
+// Prefetches the memory that lookups of a batch of keys will touch: table, directory, leaf, object,
+// and an element of a large collection. Each of these steps runs for all keys before the next one
+// starts, so that their cache misses overlap.
 #pragma once
 
 #include <array>
@@ -28,7 +28,7 @@ class Prefetch {
     uint64_t key;
     uint64_t element;  // element to be looked up; 0 for none
   };
-  // Compute the hashes for Add ahead of time. Any thread may call these, without a lock.
+  // These compute the hashes for Add ahead of time. Any thread may call them, without a lock.
   static Hashes HashesOf(const Keyspace& keyspace, std::string_view key, std::string_view element);
   static uint64_t HashOfElement(const Keyspace& keyspace, std::string_view element);
 

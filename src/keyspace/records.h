@@ -1,9 +1,10 @@
-// Cluster state that is neither keys nor settings: named texts, such as the ACL users
-// ("user:alice"). Like keys, records change through the log only, and checkpoints and snapshots
-// contain them, so that all nodes hold the same at one log index.
+// Records are replicated name-value pairs for state that is neither a key nor a setting, such as an
+// ACL user ("user:alice"). They are unrelated to the records of a log entry. Like keys, they change
+// only through the log and are saved in checkpoints, so all nodes have the same records at each log
+// index.
 //
-// Changing records requires all stripes, exclusively (kAllStripes). Reading them requires any one
-// stripe.
+// To change records, hold all stripes exclusively (a command asks for that with kAllStripes). To
+// read them, hold any one stripe.
 #pragma once
 
 #include <map>
@@ -23,7 +24,7 @@ namespace kiwi::keyspace {
 class RecordListener {
  public:
   virtual ~RecordListener() = default;
-  // text: null if the record was removed.
+  // `text` is null if the record was removed.
   virtual void OnRecordChanged(std::string_view name, const std::string* text) = 0;
   // A checkpoint or a snapshot has replaced all records.
   virtual void OnRecordsReplaced() = 0;
@@ -37,14 +38,14 @@ class Records {
   // Returns the record's text, or null if there is none. Texts are immutable, so comparing pointers
   // detects a change.
   Text Find(std::string_view name) const;
-  // Visits the records whose names begin with `prefix`, by name.
+  // Visits the records whose names begin with `prefix`, in order of name.
   void ForEach(std::string_view prefix,
                FunctionRef<void(std::string_view name, const Text& text)> visit) const;
 
   void Set(std::string_view name, std::string text);
-  bool Remove(std::string_view name);  // false: there was none
+  bool Remove(std::string_view name);  // Returns false if there is no such record.
 
-  // Call before the first change. The listener must outlive the last one.
+  // Call this before the first change. The listener must stay alive as long as records change.
   void AddListener(RecordListener* listener) { listeners_.push_back(listener); }
 
   // --- checkpoints ---

@@ -1,8 +1,8 @@
-// Stores scripts by their SHA-1, and function libraries. They are replicated state, like the keys.
-// script/ interprets the texts.
+// Stores scripts, by their SHA-1, and function libraries. They are replicated state, like the keys.
+// This file only keeps their source; commands/scripting runs it.
 //
-// A node also caches the scripts that it has run and that never wrote. EVALSHA finds those only on
-// that node.
+// A node also caches, without replicating them, the scripts that it has run and that never wrote.
+// EVALSHA finds such a script only on that node.
 #pragma once
 
 #include <array>
@@ -29,7 +29,7 @@ namespace kiwi::keyspace {
 struct ProgramHabits {
   std::atomic<bool> writes{false};
   std::atomic<bool> other_keys{false};  // uses keys that its caller does not name
-  std::atomic<bool> slow{true};         // too slow for a network thread, or has not run yet
+  std::atomic<bool> slow{true};         // too slow for a net loop, or has not run yet
   // Memory that the last applied call added beyond the size of its arguments. Measured only while
   // maxmemory is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
@@ -60,7 +60,7 @@ struct StoredFunction {
 struct StoredLibrary : StoredProgram {
   StoredLibrary(std::string_view t, std::string_view n) : StoredProgram(t), name(n) {}
   const std::string name;
-  std::vector<StoredFunction> functions;  // set before it is shared
+  std::vector<StoredFunction> functions;  // set before the library is shared
 };
 
 using ScriptRef = std::shared_ptr<const StoredScript>;
@@ -74,7 +74,7 @@ class ScriptStore {
 
   // --- any thread ---
   struct Found {
-    ScriptRef script;         // null: none
+    ScriptRef script;         // null if not found
     bool replicated = false;  // all nodes have it
   };
   Found Find(std::string_view sha) const;
@@ -84,13 +84,14 @@ class ScriptStore {
   size_t script_count() const;
 
   struct FoundFunction {
-    LibraryRef library;  // null: none
+    LibraryRef library;  // null if not found
     const StoredFunction* function = nullptr;
   };
   FoundFunction FindFunction(std::string_view name) const;  // case-insensitive
-  LibraryRef FindLibrary(std::string_view name) const;      // null: none
-  std::vector<LibraryRef> Libraries() const;                // by name
-  uint64_t memory_bytes() const { return bytes_.load(std::memory_order_relaxed); }  // of all texts
+  LibraryRef FindLibrary(std::string_view name) const;      // null if not found
+  std::vector<LibraryRef> Libraries() const;                // sorted by name
+  // Returns the memory of all stored scripts and libraries.
+  uint64_t memory_bytes() const { return bytes_.load(std::memory_order_relaxed); }
 
   // --- applier only, so all nodes see the same calls ---
 
@@ -106,14 +107,13 @@ class ScriptStore {
   void PutLibrary(LibraryRef library);
   // Returns false if there is no such library.
   bool RemoveLibrary(std::string_view name);
-  // Replaces all libraries.
   void SetLibraries(std::vector<LibraryRef> libraries);
 
   // --- checkpoints ---
   struct State {
     std::vector<ScriptRef> scripts;
     std::vector<LibraryRef> libraries;
-    std::vector<std::string> seen_once;  // by SHA-1, the oldest first
+    std::vector<std::string> seen_once;  // SHA-1s for AddRepeated, oldest first
     bool empty() const { return scripts.empty() && libraries.empty() && seen_once.empty(); }
   };
   State Capture() const;
@@ -142,15 +142,16 @@ class ScriptStore {
 
   mutable SharedMutex mu_;
   std::unordered_map<std::string, Entry, StringHash, std::equal_to<>> scripts_ KIWI_GUARDED_BY(mu_);
-  std::unordered_map<uint64_t, const Entry*> by_text_
-      KIWI_GUARDED_BY(mu_);  // by the hash of the text
+  // The scripts, by the hash of their text.
+  std::unordered_map<uint64_t, const Entry*> by_text_ KIWI_GUARDED_BY(mu_);
   std::deque<std::string> seen_once_ KIWI_GUARDED_BY(mu_);
   std::atomic<uint64_t> bytes_{0};
   size_t remembered_ KIWI_GUARDED_BY(mu_) = 0;
   size_t remembered_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<std::string, LibraryRef, std::less<>> libraries_ KIWI_GUARDED_BY(mu_);
+  // The functions of all libraries, by their lower-case name.
   std::unordered_map<std::string, FoundFunction, StringHash, std::equal_to<>> functions_
-      KIWI_GUARDED_BY(mu_);  // by the name in lower case
+      KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::keyspace

@@ -1,7 +1,9 @@
-// The options that decide what applying a command does. They are cluster state, like the keys:
-// changed through the log (the internal write _config), kept in checkpoints and snapshots, and
-// equal on all nodes at one log index. An option that a write handler is to read gets a field here
-// and a row in settings.cc; nothing else of the configuration is visible to handlers.
+// Settings are the options that affect the result of applying a command. They are replicated state,
+// like the keys: they change through the log (the internal command _config), are saved in
+// checkpoints, and are equal on all nodes at each log index.
+//
+// Handlers cannot see any other part of the configuration. To let a write handler read an option,
+// add a field here and a row in settings.cc.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +23,7 @@ inline constexpr int64_t kStringBytesMax = int64_t{1} << 30;
 // overflow.
 inline constexpr int64_t kApplyLimitMax = int64_t{1} << 60;
 
-// The choices of maxmemory-policy, in the option's order.
+// The values of maxmemory-policy, in the order in which the option lists them.
 enum class EvictionPolicy : int64_t {
   kVolatileLru,
   kVolatileLfu,
@@ -44,7 +46,7 @@ constexpr bool IsVolatile(EvictionPolicy policy) {
 constexpr bool CountsUses(EvictionPolicy policy) {
   return policy == EvictionPolicy::kVolatileLrfu || policy == EvictionPolicy::kAllkeysLrfu;
 }
-// Returns true if only a change of a key resets its idle time.
+// Returns true if only writes reset a key's idle time.
 constexpr bool IgnoresReads(EvictionPolicy policy) {
   return policy >= EvictionPolicy::kVolatileLrm;
 }
@@ -55,14 +57,13 @@ constexpr bool CountsAccesses(EvictionPolicy policy) {
 // The classes of notify-keyspace-events: bit i of the setting stands for the i-th letter.
 using config::kEventClasses;
 constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.find(letter); }
-// The notify-keyspace-events flags of the channels whose messages name the changed fields of a
-// hash.
+// The notify-keyspace-events flags for the channels that report which hash fields have changed.
 inline constexpr int64_t kSubkeyChannels =
     EventClass('S') | EventClass('T') | EventClass('I') | EventClass('V');
 
 struct KeyspaceOptions {
   int64_t databases = 16;
-  uint64_t hash_seed = 0;  // replicated; drawn once, when the cluster is created
+  uint64_t hash_seed = 0;  // replicated; chosen at random when the cluster is created
   // Limits of the packed encodings. They decide when a value changes its encoding, and with it the
   // order of its fields.
   int64_t hash_max_listpack_entries = 512;
@@ -73,7 +74,7 @@ struct KeyspaceOptions {
   int64_t zset_max_listpack_entries = 128;
   int64_t zset_max_listpack_value = 64;
   int64_t hll_sparse_max_bytes = 3000;
-  // Limits of a stream's leaves, on which approximate trimming depends; 0: none.
+  // Size limits of a stream's leaves, which affect approximate trimming. 0 means no limit.
   int64_t stream_node_max_bytes = 4096;
   int64_t stream_node_max_entries = 100;
   // The deduplication limits (XADD IDMP) with which a new stream starts.
@@ -89,8 +90,9 @@ struct KeyspaceOptions {
   // The budget of one command, transaction or script (commands/core/budget.h).
   int64_t apply_work_limit = 1'000'000'000;
   int64_t apply_growth_limit = 0;  // 0: derived from maxmemory
-  // False in a new multi-node cluster until its first leader has replicated the settings of its
-  // configuration file. Until then the defaults apply, so nodes with different files start alike.
+  // False in a new multi-node cluster until its first leader has replicated the settings from its
+  // own configuration file. Until then the defaults apply, so that all nodes start with the same
+  // settings even if their files differ.
   bool settled = true;
 
   EvictionPolicy eviction_policy() const { return static_cast<EvictionPolicy>(maxmemory_policy); }

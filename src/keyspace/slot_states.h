@@ -41,7 +41,7 @@ class SlotStates final : public RecordListener {
   // Loads the states from `records` whenever they change. `records` must outlive this object.
   explicit SlotStates(Records* records);
 
-  // Returns a number that rises with each change of a state. It is 0 without shards.
+  // Returns a number that increases whenever a slot's state changes. It is 0 without shards.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
   bool sharded() const { return version() != 0; }
   SlotState of(uint16_t slot) const { return states_[slot].load(std::memory_order_relaxed); }
@@ -50,14 +50,14 @@ class SlotStates final : public RecordListener {
   // Returns true if a slot is frozen or arriving.
   bool handing_over() const { return handing_over_.load(std::memory_order_relaxed); }
 
-  // hidden, unserved and moved_at require the caller to hold a stripe lock, any one.
+  // The caller of hidden, unserved and moved_at must hold at least one stripe.
   const SlotMask& hidden(int stripe) const { return hidden_[static_cast<size_t>(stripe)]; }
   const SlotMask& unserved(int stripe) const { return unserved_[static_cast<size_t>(stripe)]; }
   // Returns the log index at which the slot last left or arrived, or 0.
   uint64_t moved_at(uint16_t slot) const { return moved_at_.empty() ? 0 : moved_at_[slot]; }
 
-  // Replaces the states on behalf of the entry at `log_index`. Applier only, with all stripes held
-  // exclusively.
+  // Replaces the states, as part of the entry at `log_index`. Only the applier calls this, with all
+  // stripes held exclusively.
   void Set(const Table& table, uint64_t log_index = 0);
 
   // Adds a function that is called after each change, with all stripes held. It must be quick and

@@ -177,8 +177,7 @@ Object* SlotTable::Find(uint64_t hash, std::string_view key) const {
   return i == Leaf::kNotFound ? nullptr : leaf->at(i);
 }
 
-// Returns the index of the first directory entry of the leaf that covers `hash` and has the given
-// depth.
+// Returns the first directory index of the leaf that covers `hash` and has the given depth.
 size_t SlotTable::LeafStart(uint64_t hash, int depth, int directory_depth) {
   if (depth == 0) return 0;
   return (hash >> (64 - depth)) << (directory_depth - depth);

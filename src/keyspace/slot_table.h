@@ -1,7 +1,10 @@
-// The keys of one slot of one database: an extendible hash table over the top bits of the seeded
-// hash. A full leaf splits in two, and the directory of leaf pointers doubles when a leaf needs
-// more bits. At most one leaf is ever rehashed at a time. Keys are ordered by hash, so a position
-// stays meaningful across insertions and removals.
+// The keys of one slot of one database, in an extendible hash table.
+//
+// The top bits of a key's seeded hash index a directory of pointers to small leaves. A full leaf
+// splits in two by the next bit, and the directory doubles when a leaf needs more bits than it has.
+// So growth rehashes only one leaf at a time, never the whole table. Because the leaves are ordered
+// by hash, a hash value identifies a position in the table regardless of insertions and removals.
+// SCAN, cursors and checkpoints rely on that to resume after they have released the lock.
 #pragma once
 
 #include <atomic>
@@ -16,8 +19,8 @@ namespace kiwi::keyspace {
 
 // --- leaves ---
 //
-// A leaf of a slot's table: up to 32 objects whose hashes share their top `depth` bits, found by
-// 8-bit fingerprints compared 16 at a time. A checkpoint writes it as a page.
+// A leaf holds up to 32 objects whose hashes share their top `depth` bits. A lookup compares 8-bit
+// fingerprints of the hashes, 16 at a time. A checkpoint writes each leaf as one page.
 
 inline constexpr uint32_t kNeverDue = 0xffffffff;
 
@@ -27,12 +30,13 @@ uint32_t DueUnits(int64_t at_ms);
 
 class alignas(8) Leaf {
  public:
-  // A fuller leaf splits, unless its hashes collide in all bits that the table may use.
+  // A leaf splits rather than grow beyond this size, unless its hashes collide (see MaySplit).
   static constexpr size_t kSplitCount = 32;
 
   static Leaf* New(int depth, size_t capacity);
   static void Free(Leaf* leaf);  // does not free the objects
-  // Gives the leaf room for at least `capacity` (>= count). Old pointers to it become invalid.
+  // Reallocates the leaf for at least `capacity` objects, which must not be less than count(). Old
+  // pointers to the leaf become invalid.
   static Leaf* Resize(Leaf* leaf, size_t capacity);
   // Returns the smallest capacity that holds n objects.
   static size_t CapacityFor(size_t n);
@@ -54,7 +58,7 @@ class alignas(8) Leaf {
   static constexpr size_t kNotFound = ~size_t{0};
   size_t Find(uint64_t hash, std::string_view key) const;
   size_t IndexOf(const Object* object) const;  // The leaf must contain the object.
-  void Add(uint64_t hash, Object* object);     // count() < capacity()
+  void Add(uint64_t hash, Object* object);     // Requires count() < capacity().
   void RemoveAt(size_t i);                     // The last object fills the gap.
 
   // Each object has an "unsaved" mark, which is set while checkpoint number marked_for() still has
@@ -133,11 +137,11 @@ class SlotTable {
     if (depth_ > 0) __builtin_prefetch(directory_ + (hash >> (64 - depth_)));
   }
 
-  // Puts an empty leaf where LeafFor(hash) is null.
+  // Creates an empty leaf that covers `hash`. LeafFor(hash) must be null.
   Leaf* AddLeaf(uint64_t hash);
   // Returns true if the leaf for the hash must split before another object fits.
   bool NeedsSplit(uint64_t hash) const;
-  // Splits the leaf for the hash. rehash gives an object's hash.
+  // Splits the leaf that covers `hash`. `rehash` returns the hash of an object's key.
   void Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash);
   // Requires !NeedsSplit(hash). Returns the leaf, which may have moved.
   Leaf* Insert(uint64_t hash, Object* object);

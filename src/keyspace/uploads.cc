@@ -10,7 +10,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Returns an empty blob with capacity for `size` bytes. Its pages stay untouched until pieces
+// Returns an empty blob with capacity for `size` bytes. The memory is not touched until the pieces
 // arrive.
 Blob* NewBlob(int home, size_t size) {
   auto* const blob = new Blob(home);

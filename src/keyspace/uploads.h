@@ -31,21 +31,22 @@ class Uploads {
 
   struct Piece {
     std::string_view id;
-    uint64_t size = 0;    // of the whole upload
-    uint64_t offset = 0;  // 0: begins the upload
+    uint64_t size = 0;    // size of the whole upload
+    uint64_t offset = 0;  // 0 for the first piece
     std::string_view bytes;
   };
   // Appends a piece, and returns how many bytes the upload now has. Ignores a piece whose offset is
   // not the upload's current size, so resending is safe.
   uint64_t Append(const Piece& piece, int64_t now_ms);
-  bool Drop(std::string_view id);                                           // false: there is none
+  // Returns false if there is no such upload.
+  bool Drop(std::string_view id);
   bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // any thread
-  // Returns true if an upload is open and pieces still arrive. Any thread may call this.
+  // Returns true if an upload is open and pieces are still arriving. Thread-safe.
   bool AnyActive(int64_t now_ms) const {
     constexpr int64_t kIdleMs = 2000;
     return any() && now_ms - last_piece_ms_.load(std::memory_order_relaxed) < kIdleMs;
   }
-  // Appends the ids of uploads in the stripe that have waited for longer than kPatienceMs.
+  // Appends the ids of the stripe's uploads that have received no piece for kPatienceMs.
   void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
   // Lends uploads to one command. The uploads that it takes are freed when the Loan is destroyed.
@@ -72,7 +73,7 @@ class Uploads {
     std::unique_ptr<ValueImage> bytes;
   };
   std::vector<Image> Capture(Keyspace& keyspace) const;
-  bool Load(ValueSource& in);  // false: malformed
+  bool Load(ValueSource& in);  // Returns false if the input is malformed.
   void TakeFrom(Uploads& loaded);
 
  private:

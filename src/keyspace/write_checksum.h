@@ -43,12 +43,13 @@ class WriteChecksum {
  public:
   static constexpr size_t kSamplesMax = 32;
 
-  // Adds a changed key: its type, expiry, and its value if that is small, or else its size.
-  // `key_hash` is seeded with the keyspace's seed. `object` is null if the key was removed.
+  // Adds a changed key. The checksum covers its type, its expiry, and either its value (if small)
+  // or its size. `key_hash` is seeded with the keyspace's seed. `object` is null if the key was
+  // removed.
   void AddChange(uint64_t log_index, int db, uint64_t key_hash, const Object* object);
   // Adds the arguments of a write that a script has called.
   void AddScriptWrite(uint64_t log_index, std::span<const std::string_view> args);
-  // Adds `outcome`, a number that stands for the way a script ended.
+  // Adds `outcome`, a number that identifies how a script ended.
   void AddScriptEnd(uint64_t log_index, uint64_t outcome);
 
   // Resets the checksum to 0 at `log_index`, after an operator has changed the data outside the

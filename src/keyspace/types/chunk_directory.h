@@ -6,8 +6,8 @@
 // one group.
 //
 // Copies of a directory share its groups and chunks, which are copied on write. So a checkpoint or
-// a long read can take a snapshot at the cost of one reference per group, and read it without a
-// lock.
+// a long read can freeze the whole collection at the cost of one reference per group, and then read
+// it without a lock.
 #pragma once
 
 #include <algorithm>
@@ -78,11 +78,11 @@ class ChunkDirectory {
 
   // --- changes ---
 
-  // Returns the chunk for changing, after copying it if it is shared. The caller must then store
-  // the changed or replaced chunk with Put.
+  // Returns a chunk that may be modified, copying it first if it is shared. The caller must then
+  // store the modified or replaced chunk with Put.
   Chunk* Take(const Place& place);
   void Put(const Place& place, Chunk* chunk);
-  // Adds the chunk before `place`, which may be at the end. Returns where it is.
+  // Inserts the chunk before `place`, which may be the end. Returns the new chunk's place.
   Place Insert(const Place& place, Chunk* chunk);
   Place PushBack(Chunk* chunk) { return Insert({groups_.size(), 0, size_}, chunk); }
   // Erases the chunk. Returns the place of the next one.
@@ -109,7 +109,7 @@ class ChunkDirectory {
   };
   struct Entry {
     Group* group;
-    size_t count;  // of elements
+    size_t count;  // number of elements
   };
   // A vector of Entry that takes 16 bytes, where std::vector takes 24. That matters because every
   // large list has one, and most have a single group.
@@ -168,7 +168,7 @@ class ChunkDirectory {
   }
   static void Unref(Group* group);
   Slot& SlotAt(const Place& place) const { return groups_[place.group].group->slots()[place.slot]; }
-  // Returns the group, after copying it if it is shared.
+  // Returns a group that may be modified, copying it first if it is shared.
   Group& Own(size_t index);
   // Resizes an unshared group. New slots are undefined.
   Group& Resize(size_t index, size_t slots);
@@ -185,7 +185,7 @@ class ChunkDirectory {
 
   Entries groups_;  // none is empty
   size_t size_ = 0;
-  size_t bytes_ = 0;  // of the chunks and their slots
+  size_t bytes_ = 0;  // memory of the chunks and their slots
 };
 
 template <typename Chunk>
@@ -275,8 +275,8 @@ void ChunkDirectory<Chunk>::Unref(Group* group) {
 template <typename Chunk>
 auto ChunkDirectory<Chunk>::Own(size_t index) -> Group& {
   Group*& group = groups_[index].group;
-  // If this directory holds the only reference, no other thread can add one, so the group is safe
-  // to change.
+  // If this directory holds the only reference, no other thread can add one, so the group can be
+  // changed in place.
   if (group->refs.load(std::memory_order_acquire) == 1) return *group;
   Group* const own = new (Allocate(GroupBytes(group->size))) Group;
   own->size = group->size;

@@ -1,4 +1,4 @@
-// A copy-on-write value. A checkpoint or a long read takes a snapshot by copying a pointer.
+// A copy-on-write value. A checkpoint or a long read can freeze it by copying a pointer.
 #pragma once
 
 #include <atomic>
@@ -28,7 +28,7 @@ class Cow {
 
   const T& operator*() const { return node_->value; }
   const T* operator->() const { return &node_->value; }
-  // Returns the value for changing, after copying it if it is shared.
+  // Returns a value that may be modified, copying it first if it is shared.
   T& Own() {
     if (node_->refs.load(std::memory_order_acquire) != 1) *this = Cow(T(node_->value));
     return node_->value;
@@ -42,7 +42,7 @@ class Cow {
     std::atomic<uint32_t> refs{1};
     T value;
   };
-  Node* node_;  // null: moved from
+  Node* node_;  // null after a move
 };
 
 }  // namespace kiwi::keyspace

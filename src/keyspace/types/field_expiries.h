@@ -1,4 +1,4 @@
-// The times at which the fields of one hash expire (docs/decisions/060-hash-field-expiry.md).
+// Expiry times for the fields of a hash (docs/decisions/060-hash-field-expiry.md).
 #pragma once
 
 #include <cstddef>
@@ -26,27 +26,26 @@ class FieldExpiries {
   ~FieldExpiries() { ResizeFew(0); }
 
   size_t size() const { return many_ ? many_->by_time.size() : few().size(); }
-  // The first and last fields to expire. Require size() > 0. Among equal times, the lowest position
-  // is first.
+  // These describe the first and the last field to expire, and require size() > 0. If times are
+  // equal, the field with the lowest position comes first.
   size_t first_position() const { return first().position; }
   int64_t first_ms() const { return first().at_ms; }
   int64_t last_ms() const { return (many_ ? many_->by_time.back() : few().back()).at_ms; }
   // Returns the sum of all times, modulo 2^64.
   uint64_t sum_ms() const;
-  size_t memory_bytes() const;  // Without this object itself.
+  size_t memory_bytes() const;  // excludes sizeof(FieldExpiries)
 
   // Returns kNoExpiry if the field does not expire.
   int64_t Get(size_t position) const;
   bool HasExpired(size_t position, int64_t now_ms) const;
   // Returns the earliest time after `now_ms`, or kNoExpiry.
   int64_t NextAfter(int64_t now_ms) const;
-  // Count the expired fields, or list their positions in ascending order. Linear in the number of
-  // expired fields.
+  // These count the expired fields, and list their positions in ascending order. Both take time
+  // linear in the number of expired fields.
   size_t CountExpired(int64_t now_ms, size_t count_max = SIZE_MAX) const;
   std::vector<uint32_t> ExpiredPositions(int64_t now_ms) const;
 
-  // Sets the field's expiry time, which must not be negative, or removes it if `at_ms` is
-  // kNoExpiry.
+  // Sets the field's expiry time, which must not be negative. kNoExpiry removes it.
   void Set(size_t position, int64_t at_ms);
 
   void Save(ValueSink& out) const;

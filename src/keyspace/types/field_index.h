@@ -22,7 +22,7 @@ class FieldIndex {
 
   // Returns the position with this hash that `matches` accepts, or kNone.
   uint32_t Find(uint32_t hash, FunctionRef<bool(uint32_t position)> matches) const;
-  // Fetches the cache line that Find(hash) begins with.
+  // Prefetches the cache line that Find(hash) reads first.
   void Prefetch(uint32_t hash) const;
   // Implements Body::Prefetch. place_of(position) returns a reference to the element's pointer.
   template <typename PlaceOf>
@@ -82,7 +82,7 @@ class FieldIndex {
   int depth_ = 0;
   size_t count_ = 0;
   size_t segment_bytes_ = 0;
-  std::vector<Segment*> directory_;  // 1 << depth_
+  std::vector<Segment*> directory_;  // has 1 << depth_ entries
 };
 
 }  // namespace kiwi::keyspace

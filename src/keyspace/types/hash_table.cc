@@ -12,8 +12,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Written in place of the field count, which is never 0, to announce that expiry times follow the
-// fields.
+// Written before the field count to signal that expiry times follow the fields. It cannot be
+// mistaken for the count, which is never 0.
 constexpr uint64_t kWithExpiries = 0;
 constexpr size_t kScannedFieldsMax = 16;
 

@@ -27,9 +27,8 @@ class FieldNode {
 
   std::string_view field() const { return StringAt(bytes()); }
   std::string_view value() const { return StringAt(End(field())); }
-  std::string_view packed() const {  // both, with their lengths
-    return {bytes(), static_cast<size_t>(End(value()) - bytes())};
-  }
+  // Returns the field and the value, each with its length prefix.
+  std::string_view packed() const { return {bytes(), static_cast<size_t>(End(value()) - bytes())}; }
   size_t memory_bytes() const;
 
  private:
@@ -102,13 +101,14 @@ class HashTable final : public PiecedBody {
   size_t Defrag(size_t first, MoveBlock move) override;
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
-  static HashTable* Load(int home, uint64_t hash_seed, ValueSource& in);  // null: malformed
+  // Returns null if the input is malformed.
+  static HashTable* Load(int home, uint64_t hash_seed, ValueSource& in);
 
   size_t piece_count() const override { return (size() + kPieceFields - 1) / kPieceFields; }
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
-  // An array of kPieceFields nodes. The last chunk has room only for the nodes that it holds.
+  // An array of kPieceFields nodes. The last chunk is allocated only for the nodes that it holds.
   using Chunk = FieldNode**;
 
   FieldNode*& NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
@@ -123,7 +123,7 @@ class HashTable final : public PiecedBody {
   uint32_t chunks_capacity_ = 0;
   size_t node_bytes_ = 0;
   Chunk* chunks_ = nullptr;
-  std::unique_ptr<FieldIndex> index_;  // Null while the fields are so few that a scan is as fast.
+  std::unique_ptr<FieldIndex> index_;  // Null for a small table, which is searched linearly.
   FieldExpiries expiries_;
 };
 static_assert(sizeof(HashTable) == 80);

@@ -139,7 +139,8 @@ void HashWriter::NoteExpired(std::string_view field) {
   if (edit_.followed()) expired_.names.emplace_back(field);
 }
 
-// Replaces old_size bytes at offset of the packed block by new_size bytes, which the caller fills.
+// Replaces `old_size` bytes at `offset` in the packed block with `new_size` bytes. Returns the new
+// bytes, which the caller must fill.
 char* HashWriter::Splice(size_t offset, size_t old_size, size_t new_size) {
   Object* object = edit_.object();
   const bool in_blob = object->encoding() == kHashPackedBlob;

@@ -1,7 +1,9 @@
-// Hashes: small ones packed in one block inside the object (encoding "listpack"), larger ones as a
-// dense array of fields with an index ("hashtable"). The order of fields is part of the state: it
-// is the same on every node and survives a restart. The object is of Type::kHash; mutations need
-// the key's stripe held exclusively. A hash becomes a table when a field gets a time to live.
+// Hashes. A small hash is packed into one block (encoding "listpack"), and a larger one is a dense
+// array of fields with an index ("hashtable"). A hash also becomes a table as soon as a field gets
+// a time to live. The order of fields is replicated state: it is the same on every node, and
+// survives a restart.
+//
+// The object must be of Type::kHash, and changes require the key's stripe to be held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -57,18 +59,18 @@ class HashReader {
   const Object& object_;
 };
 
-// Changes the hash at key, creating it at the first Set and deleting the key with the last field.
-// The key is missing or a hash (the caller has checked the type). Keeps the key's time to live.
+// Changes the hash at `key`. The first Set creates the key, and removing the last field deletes it.
+// The caller has checked that the key is missing or holds a hash. The key keeps its time to live.
 // Expired fields count as missing, except in size().
 class HashWriter {
  public:
   // Limits of the packed encoding.
   struct PackedLimits {
     size_t fields;
-    size_t bytes;  // of a field or value
+    size_t bytes;  // maximum length of a field or value
   };
   HashWriter(Db& db, std::string_view key);
-  // Writes a value of another type that uses the encodings of a hash, namely a set (set_value.h).
+  // For sets, which use the encodings of a hash (see set_value.h).
   HashWriter(Db& db, std::string_view key, Type type, const PackedLimits& limits);
   ~HashWriter();
   HashWriter(const HashWriter&) = delete;
@@ -113,8 +115,9 @@ ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspa
 
 // --- the packed form ---
 //
-// A small hash is one block of bytes. A 4-byte count, then for each field, in the
-// order of insertion: varint length, field, varint length, value.
+// A small hash is one block of bytes. It starts with a 4-byte count, followed by the fields in
+// order of insertion. Each entry consists of a varint length, the field, another varint length, and
+// the value.
 
 class PackedHash {
  public:
@@ -122,8 +125,8 @@ class PackedHash {
 
   // The position of an entry in the block.
   struct Place {
-    size_t begin = 0;        // of the entry
-    size_t value_begin = 0;  // of the value's length
+    size_t begin = 0;        // offset of the entry
+    size_t value_begin = 0;  // offset of the value's length
     size_t end = 0;
     std::string_view value;
   };

@@ -95,7 +95,8 @@ void PackedList::Change::Apply(char* block) const {
 
 namespace {
 
-// Limit for blocks of several elements, so that a chunk with its header fills 4 KiB.
+// The size limit for a block of several elements, chosen so that a chunk with its header fills 4
+// KiB.
 constexpr size_t kBlockMax = 4096 - sizeof(ListChunk);
 constexpr size_t kJoinedMax = kBlockMax * 3 / 4;
 
@@ -220,8 +221,8 @@ void LargeList::Replace(size_t rank, std::string_view element) {
   const Place place = chunks_.Find(rank);
   const PackedList list = chunks_.At(place).list();
   const size_t at = rank - place.first;
-  // A block with one element has no size limit. If the new element is smaller, the block may now
-  // merge.
+  // A block with a single element has no size limit. If the new element is smaller, the block may
+  // now be small enough to merge with a neighbour.
   if (list.size() == 1) {
     Change(place, at, 1, element, 1);
     return JoinWithNeighbour(place);
@@ -542,8 +543,7 @@ size_t ListWriter::EraseEqual(std::string_view text, size_t limit, bool from_end
   const std::string_view element = packed.bytes();
   size_t erased = 0;
   if (large() != nullptr) {
-    // ChangeLarge always reports the key as changed, so call it only if there is something to
-    // erase.
+    // ChangeLarge always reports the key as changed, so check first that there is a match.
     bool found = false;
     ListReader(*edit_.object()).FindEqual(0, size(), from_end, text, [&](size_t) {
       found = true;

@@ -1,6 +1,6 @@
-// Lists: small ones packed in one block inside the object ("listpack"), larger ones in a LargeList
-// beside it
-// ("quicklist"). The object is of Type::kList; mutations need the key's stripe held exclusively.
+// Lists. A small list is packed into one block inside the object (encoding "listpack"), and a
+// larger one is a LargeList ("quicklist"). The object must be of Type::kList, and changes require
+// the key's stripe to be held exclusively.
 #pragma once
 
 #include <atomic>
@@ -38,7 +38,7 @@ class PackedList {
   static constexpr size_t kHeaderBytes = sizeof(Header);
 
   explicit PackedList(std::string_view block) : block_(block) {}
-  // Makes a block of packed elements.
+  // Builds a block from `count` elements that are already packed.
   static std::string Make(std::string_view elements, size_t count);
   bool Valid() const;  // for untrusted blocks
 
@@ -65,8 +65,7 @@ class PackedList {
   class Change {
    public:
     Change(PackedList list, size_t at, size_t removed, std::string_view packed, size_t added);
-    // Returns the packed elements to be removed. The view is valid until the block changes or
-    // moves.
+    // Returns the packed elements to be removed, valid until the block changes or moves.
     std::string_view removed() const { return removed_; }
     size_t new_size() const { return old_size_ - removed_.size() + packed_.size(); }
     // `block` must have room for both the old and the new size.
@@ -112,8 +111,8 @@ class PackedList {
 
 // --- the large form ---
 //
-// A large list has packed blocks of up to 4 KiB in a ChunkDirectory. A longer element has
-// its own block.
+// A large list consists of packed blocks of up to 4 KiB in a ChunkDirectory. A longer element gets
+// a block of its own.
 
 // A chunk of a large list: this header, followed by a PackedList block in the same allocation.
 class ListChunk {
@@ -137,7 +136,7 @@ class ListChunk {
   static ListChunk* Resize(ListChunk* chunk, size_t size);
   char* bytes() { return reinterpret_cast<char*>(this + 1); }
 
-  uint32_t size_;  // of the block
+  uint32_t size_;  // size of the block
 };
 
 using ListChunks = ChunkDirectory<ListChunk>;
@@ -150,14 +149,14 @@ class LargeList final : public Body {
   size_t size() const override { return chunks_.size(); }
   const ListChunks& chunks() const { return chunks_; }
 
-  // `element` is in the packed encoding (listpack.h), here and below.
+  // All methods take `element` in the packed encoding (listpack.h).
   void Insert(size_t rank, std::string_view element);
   void Replace(size_t rank, std::string_view element);
   // Erases the elements of [begin, end). Returns the chunks that were cut out whole, so that the
   // caller can free them in the background.
   ListChunks Erase(size_t begin, size_t end);
-  // Passes the packed first or last element to `show`, and erases it. Returns false, and does
-  // nothing, if it is alone in its block.
+  // Passes the first or last element, still packed, to `show`, and erases it. Returns false, and
+  // does nothing, if it is the only element in its block.
   bool Pop(bool last, FunctionRef<void(std::string_view)> show);
   // Erases the first or last `limit` elements that equal `element`. Returns their number.
   size_t EraseEqual(std::string_view element, size_t limit, bool from_end);
@@ -169,14 +168,15 @@ class LargeList final : public Body {
   Body* Clone(int home) const override { return new LargeList(home, chunks_); }
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
-  static LargeList* Load(int home, ValueSource& in);  // null: malformed
+  // Returns null if the input is malformed.
+  static LargeList* Load(int home, ValueSource& in);
 
  private:
   using Place = ListChunks::Place;
 
   void Change(const Place& place, size_t at, size_t removed, std::string_view packed, size_t added);
-  // Merges the chunk with the next one if both are small. Returns true if it did, which invalidates
-  // places.
+  // Merges the chunk with the next one if both are small. Returns true if it did, in which case all
+  // places are invalid.
   bool JoinWithNext(const Place& place);
   // Merges the chunk with the previous or else the next one, if both are small. Invalidates places.
   void JoinWithNeighbour(const Place& place);
@@ -222,8 +222,9 @@ class ListReader {
   PackedList packed_;
 };
 
-// Changes the list at key, creating it at the first Insert and deleting the key with the last
-// element. The key is missing or a list (the caller has checked the type). Keeps the time to live.
+// Changes the list at `key`. The first Insert creates the key, and removing the last element
+// deletes it. The caller has checked that the key is missing or holds a list. The key keeps its
+// time to live.
 class ListWriter {
  public:
   ListWriter(Db& db, std::string_view key);

@@ -112,7 +112,7 @@ class PackedElement {
 
 struct ListpackElement {
   std::string_view packed;  // without the trailing length
-  std::string_view bytes;   // of a string
+  std::string_view bytes;   // the text, if the element is a string
   int64_t number = 0;
   bool is_number = false;
 

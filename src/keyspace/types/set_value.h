@@ -1,7 +1,8 @@
-// Sets. A set of only integers is one sorted block ("intset"). Any other set is stored like a hash
-// without values: packed while it is small ("listpack"), and as a table otherwise ("hashtable").
-// The order of members is replicated state. The object is of Type::kSet; mutations need the key's
-// stripe held exclusively.
+// Sets. A set that holds only integers is one sorted block (encoding "intset"). Any other set is
+// stored like a hash without values: packed while it is small ("listpack"), and as a table
+// otherwise ("hashtable"). The order of members is replicated state.
+//
+// The object must be of Type::kSet, and changes require the key's stripe to be held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -16,14 +17,13 @@
 
 namespace kiwi::keyspace {
 
-// The encodings of a set, in addition to those of a hash. The numbers are part of the stored
-// format.
+// The encodings that a set has besides those of a hash. The numbers are part of the stored format.
 enum SetEncoding : uint8_t {
   kSetInts = 3,      // a block of integers (SortedInts)
   kSetIntsBlob = 4,  // the same block in a Blob
 };
 
-// A block of ascending integers: one byte with their width in bytes (2, 4 or 8), then each of them.
+// A block of integers in ascending order. Its first byte holds their width: 2, 4 or 8 bytes.
 class SortedInts {
  public:
   explicit SortedInts(std::string_view block) : block_(block) {}
@@ -44,8 +44,8 @@ class SortedInts {
   std::string_view block_;
 };
 
-// Reads a set. Views stay valid until the set is changed, but a member of an intset only until the
-// next call.
+// Reads a set. Views stay valid until the set is changed, except that the view of an intset's
+// member is valid only until the next call.
 class SetReader {
  public:
   explicit SetReader(const Object& object);
@@ -77,8 +77,8 @@ struct MembersAsFields {
   }
 };
 
-// Changes the set at key, creating it at the first Add and deleting the key with the last member.
-// The key is missing or a set (the caller has checked the type). Keeps the time to live.
+// Changes the set at `key`. The first Add creates the key, and removing the last member deletes it.
+// The caller has checked that the key is missing or holds a set. The key keeps its time to live.
 class SetWriter {
  public:
   SetWriter(Db& db, std::string_view key);
@@ -86,7 +86,7 @@ class SetWriter {
   SetWriter& operator=(const SetWriter&) = delete;
 
   size_t size() const;
-  bool Add(std::string_view member);     // true: it is new
+  bool Add(std::string_view member);     // true if the member is new
   bool Remove(std::string_view member);  // true if the member existed
 
  private:

@@ -29,7 +29,7 @@ class SortedChunks {
   const T& front() const { return chunks_.front()->front(); }  // requires !empty()
   const T& back() const { return chunks_.back()->back(); }
 
-  // Each returns null if there is no such element. Valid until the next change.
+  // These return null if there is no such element. The result is valid until the next change.
   const T* Find(const Key& key) const {
     const T* const found = AtOrAfter(key);
     return found != nullptr && KeyOf()(*found) == key ? found : nullptr;
@@ -44,7 +44,8 @@ class SortedChunks {
     return place.at > 0 ? &(*chunks_[place.chunk])[place.at - 1]
                         : &chunks_[place.chunk - 1]->back();
   }
-  // Returns the element for changing, or null if there is none. The caller must not change its key.
+  // Returns an element that may be modified, or null if there is none. The caller must not change
+  // its key.
   T* Change(const Key& key) {
     const Place place = PlaceOf(key);
     if (place.chunk == chunks_.size()) return nullptr;
@@ -54,7 +55,7 @@ class SortedChunks {
     return &element;
   }
 
-  // Visit elements forwards or backwards from the key, until the visitor returns false.
+  // These visit the elements forwards or backwards from `key`, until `visit` returns false.
   template <typename Visit>
   void VisitFrom(const Key& key, Visit visit) const {
     Place place = PlaceOf(key);
@@ -90,7 +91,7 @@ class SortedChunks {
     }
   }
 
-  // The key must be absent.
+  // The container must not have an element with the same key.
   T& Insert(T item) {
     Place place = PlaceOf(KeyOf()(item));
     if (place.chunk == chunks_.size()) {  // Appending in order fills each chunk completely.
@@ -118,8 +119,8 @@ class SortedChunks {
     Merge(place.chunk);
     return taken;
   }
-  bool Erase(const Key& key) { return Take(key).has_value(); }  // false: there is none
-  // Takes the first n elements out.
+  bool Erase(const Key& key) { return Take(key).has_value(); }  // false if not found
+  // Removes the first n elements and returns them.
   SortedChunks TakeFirst(size_t n) {
     SortedChunks taken;
     taken.size_ = n;
@@ -146,8 +147,8 @@ class SortedChunks {
     return taken;
   }
 
-  // Estimates the memory of the chunks as if they were filled in order. Excludes memory owned by
-  // elements.
+  // Estimates the memory of the chunks as if they had been filled in order. It excludes any memory
+  // that the elements point to.
   size_t memory_bytes() const {
     if (size_ == 0) return 0;
     const size_t capacity =

@@ -9,7 +9,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kFreedAtOnce = 64;  // leaves; more are freed in the background
+// If a trim removes more leaves than this, they are freed in the background.
+constexpr size_t kFreedAtOnce = 64;
 
 bool IsFull(const StreamLeaf& leaf, size_t bytes, const KeyspaceOptions& options) {
   size_t bytes_max = static_cast<size_t>(options.stream_node_max_bytes);
@@ -19,8 +20,7 @@ bool IsFull(const StreamLeaf& leaf, size_t bytes, const KeyspaceOptions& options
   return entries_max > 0 && int64_t{leaf.live()} + leaf.deleted() >= entries_max;
 }
 
-// Returns true if the first leaf of a stream with `size` entries lies wholly before the trim's
-// bound.
+// Returns true if the trim removes all of `leaf`, the first leaf of a stream with `size` entries.
 bool RemovesWhole(const StreamTrim& trim, const StreamLeaf& leaf, uint64_t size) {
   return trim.by == StreamTrim::By::kLength ? size - leaf.live() >= trim.length
                                             : leaf.last() < trim.id;
@@ -263,7 +263,7 @@ int64_t Stream::EntriesAddedUpTo(StreamId id) const {
   if (size_ == 0 && id <= last_id) return static_cast<int64_t>(entries_added);
   if (id != StreamId() && id < max_deleted_id) return StreamGroup::kUnknown;
   if (id == last_id) return static_cast<int64_t>(entries_added);
-  // Without gaps the entries that are left are the last ones that were added.
+  // If there are no gaps, the remaining entries are exactly the most recently added ones.
   if (id > last_id || HasGaps() || id > first_entry_) return StreamGroup::kUnknown;
   return static_cast<int64_t>(entries_added - size_ + (id == first_entry_ ? 1 : 0));
 }

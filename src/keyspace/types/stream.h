@@ -19,7 +19,7 @@
 
 namespace kiwi::keyspace {
 
-// Entries between two ids, both included: at most `limit`, the last ones first if `reverse`.
+// Selects up to `limit` entries with ids in [from, to], starting from the last if `reverse` is set.
 struct StreamRange {
   StreamId from;
   StreamId to = StreamId::Max();
@@ -68,8 +68,8 @@ class StreamLookup {
   StreamEntry entry_;
 };
 
-// Says which of the oldest entries XTRIM removes: all beyond a maximum length, or all below a
-// minimum id.
+// Specifies which of the oldest entries XTRIM removes: those that exceed a maximum length, or those
+// below a minimum id.
 struct StreamTrim {
   enum class By : uint8_t { kNothing, kLength, kId };
   By by = By::kNothing;
@@ -89,11 +89,11 @@ class Stream : public StreamEntries {
   };
   using Groups = SortedChunks<Cow<StreamGroup>, GroupName>;
 
-  StreamId last_id;         // of the last entry that was ever added
+  StreamId last_id;         // id of the last entry that was ever added
   StreamId max_deleted_id;  // highest id that XDEL removed
   uint64_t entries_added = 0;
 
-  StreamId first_entry() const { return first_entry_; }  // 0-0: there is none
+  StreamId first_entry() const { return first_entry_; }  // 0-0 if the stream is empty
   StreamId last_entry() const { return last_entry_; }
 
   // `id` must exceed last_id. `fields` alternates names and values.
@@ -108,7 +108,7 @@ class Stream : public StreamEntries {
   bool LoadLeaf(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
 
   const Groups& groups() const { return groups_; }
-  const StreamGroup* FindGroup(std::string_view name) const;  // null: there is none
+  const StreamGroup* FindGroup(std::string_view name) const;  // null if not found
   // Returns false if the name is taken.
   bool AddGroup(StreamGroup group);
   // Calls change(StreamGroup&) on an existing group, and updates the memory accounting.
@@ -126,7 +126,7 @@ class Stream : public StreamEntries {
 
   // The state of XADD IDMP. Null if the stream has never had any.
   const StreamProducers* producers() const { return producers_ ? &**producers_ : nullptr; }
-  // Returns the state of XADD IDMP for changing. Creates it with `limits` if there is none.
+  // Returns the state of XADD IDMP for modification, and creates it with `limits` if necessary.
   StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
 
   // Returns how many entries were ever added up to and including `id`, or StreamGroup::kUnknown if
@@ -136,8 +136,8 @@ class Stream : public StreamEntries {
   bool MayHaveGapsFrom(StreamId id) const {
     return size_ > 0 && max_deleted_id != StreamId() && id <= max_deleted_id;
   }
-  // Advances the group's last_id and entries_read to `id`, which must be the next entry that it
-  // reads.
+  // Advances the group's last_id and entries_read past `id`, which must be the next entry for the
+  // group to read.
   void NoteRead(StreamGroup& group, StreamId id) const;
   // Returns how many entries the group has not read yet, if that is known.
   std::optional<int64_t> Lag(const StreamGroup& group) const;
@@ -147,7 +147,7 @@ class Stream : public StreamEntries {
            (producers_ ? (*producers_)->memory_bytes() : 0);
   }
   void Save(ValueSink& out) const;
-  bool Load(ValueSource& in);  // false: malformed
+  bool Load(ValueSource& in);  // Returns false if the input is malformed.
 
  private:
   // Returns true if entries may have been deleted from the middle.

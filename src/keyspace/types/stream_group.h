@@ -1,5 +1,5 @@
-// A consumer group of a stream: how far it has read, its consumers, and the entries that were
-// delivered and not acknowledged yet. Copies are cheap, because the parts are copied on write.
+// A consumer group of a stream: how far it has read, its consumers, and the entries that have been
+// delivered but not yet acknowledged. Copies are cheap, because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -29,8 +29,8 @@ struct StreamConsumer {
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
-// PendingEntry::consumer points here if XNACK has released the entry. Compared by address, not by
-// content.
+// PendingEntry::consumer points to this sentinel if XNACK has released the entry. Only its address
+// is compared.
 inline const std::string kNoConsumer;
 
 struct PendingEntry {
@@ -72,13 +72,13 @@ class StreamGroup {
   explicit StreamGroup(std::string_view group_name = {}) : name(group_name) {}
 
   std::string name;
-  StreamId last_id;                 // the last one that was delivered
-  int64_t entries_read = kUnknown;  // since the stream began
+  StreamId last_id;                 // id of the last delivered entry
+  int64_t entries_read = kUnknown;  // counted from the start of the stream
 
   const SortedChunks<PendingEntry, PendingId>& pending() const { return pending_; }
   const SortedChunks<Cow<StreamConsumer>, ConsumerName>& consumers() const { return consumers_; }
   const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
-  const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null: there is none
+  const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null if not found
 
   // Sets the consumer's seen_ms, after creating the consumer if it is missing. The reference is
   // valid until a consumer is created or removed.
@@ -93,7 +93,7 @@ class StreamGroup {
   // entries.
   PendingEntry& Release(StreamId id);
   PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
-  bool RemovePending(StreamId id);  // false: it is not pending
+  bool RemovePending(StreamId id);  // Returns false if the entry is not pending.
 
   // Applies `convert` to every timestamp.
   template <typename Convert>
@@ -110,11 +110,11 @@ class StreamGroup {
 
   size_t memory_bytes() const;  // approximate
   void Save(ValueSink& out) const;
-  bool Load(ValueSource& in);  // false: malformed
+  bool Load(ValueSource& in);  // Returns false if the input is malformed.
 
  private:
-  // Removes the entry's id from its consumer's pending list, or from released_. Leaves pending_
-  // unchanged.
+  // Removes the entry's id from its consumer's pending list or from released_, but not from
+  // pending_.
   void Disown(const PendingEntry& entry);
 
   SortedChunks<PendingEntry, PendingId> pending_;

@@ -1,4 +1,4 @@
-// The id of a stream's entry: a time in milliseconds and a sequence number.
+// The id of a stream entry: a time in milliseconds and a sequence number.
 #pragma once
 
 #include <compare>

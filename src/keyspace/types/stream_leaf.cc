@@ -10,8 +10,8 @@ namespace {
 
 constexpr int64_t kDeleted = 1;
 constexpr int64_t kSameNames = 2;
-constexpr size_t kFrameBytes = 7;      // of a listpack: its size, its count, its end
-constexpr int64_t kFixedElements = 3;  // of an entry: its flags and its id
+constexpr size_t kFrameBytes = 7;      // a listpack's size, count and end byte
+constexpr int64_t kFixedElements = 3;  // an entry's flags and the two parts of its id
 
 int64_t Distance(uint64_t from, uint64_t to) { return static_cast<int64_t>(to - from); }
 

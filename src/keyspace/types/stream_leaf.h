@@ -1,12 +1,12 @@
-// Consecutive entries of a stream, packed in one block. The block has the elements of Redis's
-// listpack, without its two counters and the trailing lengths. A leaf tracks the size of that
-// listpack, so that it fills up exactly when Redis's does, and approximate trimming removes the
-// same entries.
+// A leaf holds consecutive entries of a stream, packed into one block. The block has the same
+// elements as the listpack that Redis would use, except for its two counters and the trailing
+// lengths. The leaf also tracks the size of that listpack, so that it fills up exactly when Redis's
+// would, and approximate trimming removes the same entries.
 //
 // A block starts with the field names of its first entry: their count, the names, and a 0. Each
-// entry then has flags, two numbers for its id relative to the first, the values, and its element
-// count. An entry with different field names has their count after its id, and each name before its
-// value.
+// entry then consists of flags, two numbers for its id relative to the first id, its values, and
+// its element count. If an entry has different field names, their count follows its id, and each
+// name precedes its value.
 //
 // Each entry's id is at least the leaf's first id, and above the ids of all live entries before it.
 // Deleted entries impose no order, because XSETID may set the stream's last id back below them.
@@ -36,7 +36,7 @@ class StreamEntry {
   friend class StreamLeaf;
   bool deleted_ = false;
   bool own_names_ = false;
-  size_t flags_at_ = 0;  // in the block
+  size_t flags_at_ = 0;  // offset in the block
   std::string_view names_;
   std::string_view values_;  // interleaved with names if own_names_
 };
@@ -52,8 +52,8 @@ class StreamLeaf {
   uint32_t live() const { return live_; }        // entries that are not deleted
   uint32_t deleted() const { return deleted_; }  // still stored in the block
   std::string_view block() const { return block_; }
-  size_t listpack_bytes() const;  // of the whole listpack
-  size_t memory_bytes() const;    // of the block
+  size_t listpack_bytes() const;  // size of the equivalent Redis listpack
+  size_t memory_bytes() const;    // memory of the block
 
   // The id must be above first() and above all live entries.
   void Append(StreamId id, std::span<const std::string_view> fields);
@@ -70,7 +70,7 @@ class StreamLeaf {
   StreamId last_;
   uint32_t live_ = 0;
   uint32_t deleted_ = 0;
-  size_t elements_bytes_ = 0;  // of the block's elements in a listpack
+  size_t elements_bytes_ = 0;  // size that the block's elements would have in a listpack
   std::string block_;
 };
 
@@ -79,7 +79,7 @@ class LeafReader {
  public:
   explicit LeafReader(const StreamLeaf& leaf);
 
-  // Goes to the next entry that is not deleted. False: there is none.
+  // Reads the next entry that is not deleted. Returns false at the end of the leaf.
   bool Next(StreamEntry* entry) {
     while (NextOfAll(entry)) {
       if (!entry->deleted_) return true;

@@ -9,8 +9,8 @@ size_t BytesOfName(std::string_view name) {
   return AllocationSize(Cow<std::string>::kNodeBytes) + AllocationSize(name.size() + 1);
 }
 
-// Estimates a producer's memory from its record count alone. The real chunk layout would differ
-// after loading a checkpoint, and the size must not.
+// Estimates a producer's memory from its record count alone. The estimate must be the same after
+// loading a checkpoint, whereas the real chunk layout may differ.
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +
@@ -45,7 +45,8 @@ void StreamProducers::Change(std::string_view name, FunctionRef<void(Producer&)>
     bytes_ -= BytesOfProducer(**found);
   }
   Producer& producer = found->Own();
-  const Cow<std::string> held = producer.name;  // keeps `name` valid, which may point into it
+  // Keep the name alive, because `name` may point into it.
+  const Cow<std::string> held = producer.name;
   change(producer);
   if (producer.by_age.empty()) {
     producers_.Erase(*held);

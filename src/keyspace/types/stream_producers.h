@@ -58,8 +58,8 @@ class StreamProducers {
   };
 
   Limits limits;            // Must be valid. Call Clear when they change.
-  uint64_t added = 0;       // Records that were ever added.
-  uint64_t duplicates = 0;  // Duplicates that were ever recognised.
+  uint64_t added = 0;       // Total number of records ever added.
+  uint64_t duplicates = 0;  // Total number of duplicates ever detected.
 
   // Returns true if there are records, non-zero counters or non-default limits.
   bool in_use() const { return records_ > 0 || added > 0 || duplicates > 0 || limits != Limits(); }

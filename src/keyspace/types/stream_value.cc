@@ -105,8 +105,8 @@ Body* LoadStreamValue(uint8_t encoding, int home, uint64_t, ValueSource& in) {
 
 void DigestStream(const Object& object, Digest& digest) {
   digest.Add("stream");
-  // Digest::Add ignores order, which is safe here because each entry includes its id and each group
-  // its name.
+  // Digest::Add ignores order. That is safe here, because each entry includes its id, and each
+  // group includes its name.
   const Stream& stream = StreamOf(object);
   std::string part;
   StringSink sink(&part);

@@ -1,5 +1,5 @@
-// A key that holds a stream. The object is of Type::kStream; mutations need the key's stripe held
-// exclusively.
+// Streams as values of keys. The object must be of Type::kStream, and changes require the key's
+// stripe to be held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -32,12 +32,12 @@ inline const Stream& StreamOf(const Object& object) {
   return static_cast<const StreamBody*>(object.body())->stream;
 }
 
-// Opens a key's stream for changes, and creates an empty one if necessary. Meanwhile, the key may
-// be changed only through this object.
+// Opens a key's stream for changes, and creates an empty one if necessary. While the writer exists,
+// the key must not be changed in any other way.
 class StreamWriter {
  public:
-  // The part of the stream that the writer changes. kGroups means only consumer groups, not
-  // entries. As in Redis, WATCH ignores such a change.
+  // The part of the stream that the writer changes. kGroups means that only consumer groups change,
+  // which WATCH ignores, as in Redis.
   enum class Of : uint8_t { kEntries, kGroups };
 
   StreamWriter(Db& db, std::string_view key, Of changes = Of::kEntries);
@@ -50,7 +50,7 @@ class StreamWriter {
   Stream& operator*() const { return body_->stream; }
   Stream* operator->() const { return &body_->stream; }
   const KeyspaceOptions& options() const { return edit_.options(); }
-  // Removes the first entries (Stream::Trim).
+  // Removes the oldest entries and returns their number (see Stream::Trim).
   uint64_t Trim(const StreamTrim& trim);
   void RemoveGroup(std::string_view name);
 

@@ -13,7 +13,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kEmbstrMax = 44;  // Redis's bound between embstr and raw
+constexpr size_t kEmbstrMax = 44;  // the longest string that Redis calls "embstr"
 
 std::optional<int64_t> ParseCanonical(std::string_view s) {
   int64_t value = 0;
@@ -70,7 +70,7 @@ void PutRaw(Edit& edit, std::string_view head, size_t zeros, std::string_view by
   });
 }
 
-// Writes bytes at offset of an existing string, padding with zeros up to it.
+// Writes `bytes` at `offset` in an existing string, padding it with zeros up to that offset.
 size_t Overwrite(Edit& edit, size_t offset, std::string_view bytes) {
   Object* object = edit.object();
   const size_t old_size = StringLength(*object);

@@ -1,5 +1,5 @@
 // Strings. Integers are stored as numbers, short strings inline, and long ones in a Blob. The
-// object is of Type::kString; mutations need the key's stripe held exclusively.
+// object must be of Type::kString, and changes require the key's stripe to be held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -32,8 +32,8 @@ std::optional<int64_t> StringAsInt(const Object& object);
 // These set the key, replacing a value of any type. kNoExpiry means no time to live.
 void StringSet(Db& db, std::string_view key, std::string_view value, int64_t expire_at_ms);
 void StringSetInt(Db& db, std::string_view key, int64_t value, int64_t expire_at_ms);
-// StringAppend and StringSetRange create a missing key, keep the time to live, and return the new
-// length.
+// StringAppend and StringSetRange return the new length. They create a missing key, and keep the
+// time to live of an existing one.
 size_t StringAppend(Db& db, std::string_view key, std::string_view bytes);
 // Writes `bytes` at `offset`. A shorter string is first padded with zero bytes.
 size_t StringSetRange(Db& db, std::string_view key, size_t offset, std::string_view bytes);

@@ -18,8 +18,8 @@ ElementCursor WalkElements(const Object& object, const ElementRange& range) {
 ElementCursor HoldElements(Keyspace& keyspace, const Object& object, const ElementRange& range) {
   ElementCursor cursor = RowOf(object.type()).cursor(object, range, &keyspace);
   if (cursor.is_held) return cursor;
-  // The type could not take a snapshot, so the value is one small packed block. Copy its elements
-  // instead.
+  // The type could not freeze the value, which means that it is one small packed block. Copy its
+  // elements instead.
   std::vector<std::pair<std::string, double>> copies;
   cursor.for_each(
       [&](const Element& element) { copies.emplace_back(element.text, element.score); });

@@ -16,7 +16,7 @@
 
 namespace kiwi::keyspace {
 
-// The digest for DEBUG DIGEST: a sum of hashes, so it does not depend on the order of keys and
+// The digest for DEBUG DIGEST. As a sum of hashes, it does not depend on the order of keys and
 // members.
 class Digest {
  public:
@@ -60,18 +60,18 @@ struct ElementRange {
 };
 
 struct ElementCursor {
-  size_t size = 0;  // of the whole value
+  size_t size = 0;  // number of elements in the whole value
   // Visits the elements of the range. Call it only once. Views are valid during the visit; those
   // from HoldElements on a sorted set are valid as long as the cursor.
   std::function<void(FunctionRef<void(const Element&)>)> for_each;
-  bool is_held = false;  // reads a snapshot, and needs no lock
+  bool is_held = false;  // reads a frozen copy, and needs no lock
   bool has_expiring_fields = false;
 };
 
 // Returns a cursor over the value itself. Hold the stripe, and leave the value unchanged, until the
 // visit ends.
 ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
-// Returns a cursor over a snapshot of the value. The stripe must be held during this call, and
+// Returns a cursor over a frozen copy of the value. The stripe must be held during this call, and
 // released before the cursor is used.
 ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
                            const ElementRange& range = {});
@@ -79,7 +79,7 @@ ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
 // --- the table ---
 
 struct TypeSpec {
-  std::string_view name;  // as TYPE answers
+  std::string_view name;  // the name that TYPE reports
   // Returns the name for OBJECT ENCODING.
   std::string_view (*encoding_name)(const Object& object);
   // Returns true if this encoding is inline and the untrusted bytes are a valid value of it.
@@ -90,7 +90,7 @@ struct TypeSpec {
   // Adds the value, so that equal values have equal digests, whatever their encodings.
   void (*digest)(const Object& object, Digest& digest);
   // Opens a cursor over the elements; null for a type without elements. If `hold` is not null and
-  // the encoding supports snapshots, the cursor reads a snapshot and has is_held set.
+  // the encoding can be frozen cheaply, the cursor reads a frozen copy and has is_held set.
   ElementCursor (*cursor)(const Object& object, const ElementRange& range,
                           Keyspace* hold) = nullptr;
 };

@@ -53,7 +53,7 @@ class HashCursor {
 
  private:
   friend class HashImage;
-  std::string TakeBlock();  // of a packed hash
+  std::string TakeBlock();  // packed hashes only
   bool Shows(size_t position) const;
 
   const size_t begin_;

@@ -14,8 +14,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Nodes per chunk after loading or merging. The spare room keeps the next insertions from splitting
-// every chunk.
+// Nodes per chunk after loading or merging. The spare capacity keeps the next insertions from
+// splitting every chunk.
 constexpr size_t kFilled = NodeChunk::kMax * 3 / 4;
 
 // Returns the position of the first node for which before(item) is false. The search is 5-way, not
@@ -260,7 +260,8 @@ void ZsetTree::InsertInOrder(ScoredNode* node) {
     chunk->Insert(chunk->Find(item), node);
     return order_.Put(place, chunk);
   }
-  NodeChunk* const upper = NodeChunk::New(NodeChunk::kMax);  // both halves get room
+  // Split the full chunk in half. Both halves keep the full capacity.
+  NodeChunk* const upper = NodeChunk::New(NodeChunk::kMax);
   constexpr uint32_t kHalf = NodeChunk::kMax / 2;
   std::copy(chunk->nodes() + kHalf, chunk->nodes() + chunk->size, upper->nodes());
   upper->size = chunk->size - kHalf;
@@ -334,7 +335,7 @@ void ZsetTree::Remove(std::string_view member) {
   EraseInOrder(gone->item());
   index_.Erase(HashOf(member), position);
   node_bytes_ -= gone->memory_bytes();
-  if (position != last) {  // the last member takes its place
+  if (position != last) {  // Move the last member into the gap.
     ScoredNode* const moved = NodeAt(last);
     index_.Move(HashOf(moved->item().member), static_cast<uint32_t>(last), position);
     Own(members_[position / NodeChunk::kMax]);

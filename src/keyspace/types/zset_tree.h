@@ -2,8 +2,8 @@
 // A ChunkDirectory ordered by (score, member) serves queries by rank and score. An unordered array
 // with a hash index serves lookups by member, and its positions are the cursors of ZSCAN.
 //
-// Chunks are reference counted and copied on write. So a checkpoint or a long read takes a snapshot
-// by referencing the chunks.
+// Chunks are reference counted and copied on write. So a checkpoint or a long read can freeze the
+// set just by taking references to the chunks.
 #pragma once
 
 #include <atomic>
@@ -42,12 +42,13 @@ class ScoredNode {
   ScoredNode(uint32_t size, double score) : size_(size), score_(score) {}
   const char* bytes() const { return reinterpret_cast<const char*>(this + 1); }
 
-  std::atomic<uint32_t> refs_{0};  // chunks that hold it
+  std::atomic<uint32_t> refs_{0};  // number of chunks that point to this node
   const uint32_t size_;
   const double score_;
 };
 
-// One allocation: this header and the pointers to its nodes, to each of which it holds a reference.
+// A chunk of node pointers, which follow this header in the same allocation. The chunk holds a
+// reference to each node.
 struct alignas(8) NodeChunk {
   using Bound = double;                  // the greatest score
   static constexpr uint32_t kMax = 126;  // fills 1 KiB, with the header
@@ -57,8 +58,8 @@ struct alignas(8) NodeChunk {
 
   // Returns an empty chunk with room for `count` nodes.
   static NodeChunk* New(size_t count);
-  // Resizes an unshared chunk for `count` nodes, which must be at least its size. The chunk may
-  // move.
+  // Resizes an unshared chunk to hold `count` nodes, which must be at least its current size.
+  // Returns the chunk, which may have moved.
   [[nodiscard]] static NodeChunk* Fit(NodeChunk* chunk, size_t count);
 
   ScoredNode** nodes() { return reinterpret_cast<ScoredNode**>(this + 1); }
@@ -69,7 +70,7 @@ struct alignas(8) NodeChunk {
   ScoredMember last() const { return nodes()[size - 1]->item(); }
   // Returns the position of the first node that does not sort before `item`.
   size_t Find(const ScoredMember& item) const;
-  void Insert(size_t at, ScoredNode* node);  // size < capacity
+  void Insert(size_t at, ScoredNode* node);  // Requires size < capacity.
   void Erase(size_t at);
   NodeChunk* Copy() const;
   static void Free(NodeChunk* chunk);
@@ -77,7 +78,7 @@ struct alignas(8) NodeChunk {
 };
 using NodeOrder = ChunkDirectory<NodeChunk>;
 
-// A snapshot of a range of ranks. Needs no lock.
+// A frozen copy of a range of ranks, which can be read without a lock.
 class ScoredRange {
  public:
   size_t size() const { return end_ - begin_; }
@@ -107,7 +108,7 @@ class ZsetTree final : public Body {
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
-  // Members of the ranks [begin, end), from the last to the first if `reverse`.
+  // Visits the members with ranks in [begin, end), from the last to the first if `reverse`.
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
   ScoredRange Range(size_t begin, size_t end) const { return {order_, begin, end}; }
@@ -124,10 +125,11 @@ class ZsetTree final : public Body {
   Body* Clone(int home) const override;
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
-  static ZsetTree* Load(int home, uint64_t hash_seed, ValueSource& in);  // null: malformed
+  // Returns null if the input is malformed.
+  static ZsetTree* Load(int home, uint64_t hash_seed, ValueSource& in);
 
  private:
-  // Returns the chunk, after copying it if it is shared.
+  // Returns a chunk that may be modified, copying it first if it is shared.
   static NodeChunk& Own(NodeChunk*& chunk);
   ScoredNode*& NodeAt(size_t position) const {
     return members_[position / NodeChunk::kMax]->nodes()[position % NodeChunk::kMax];
@@ -143,9 +145,9 @@ class ZsetTree final : public Body {
   const uint64_t hash_seed_;
   size_t size_ = 0;
   size_t node_bytes_ = 0;
-  std::vector<NodeChunk*> members_;  // all full but the last
+  std::vector<NodeChunk*> members_;  // Every chunk but the last is full.
   NodeOrder order_;
-  FieldIndex index_;  // into members_
+  FieldIndex index_;  // maps members to their positions in members_
 };
 
 }  // namespace kiwi::keyspace

@@ -297,7 +297,7 @@ void ZsetWriter::RemoveRange(size_t begin, size_t end) {
   if (end - begin == large->size()) return edit_.Remove();
   edit_.Touch();
   const auto before = static_cast<int64_t>(large->memory_bytes());
-  // Range returns a snapshot, which keeps each member's bytes valid while Remove uses them.
+  // Range returns a frozen copy, which keeps each member's bytes valid while Remove uses them.
   large->Range(begin, end).ForEach(/*reverse=*/false, [&](const ScoredMember& item) {
     large->Remove(item.member);
   });

@@ -1,6 +1,6 @@
-// Sorted sets: small ones packed in one block, by score and member ("listpack"), larger ones as a
-// tree with an index ("skiplist"). The object is of Type::kZset; mutations need the key's stripe
-// held exclusively.
+// Sorted sets. A small one is packed into one block, ordered by score and member (encoding
+// "listpack"), and a larger one is a ZsetTree ("skiplist"). The object must be of Type::kZset, and
+// changes require the key's stripe to be held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -17,9 +17,10 @@ namespace kiwi::keyspace {
 
 // --- the packed form ---
 //
-// A small sorted set is one block, ordered by score and member. Each entry is a
-// varint length, the member and its score. An integral score is stored as the varint of twice its
-// zigzag value, and any other as a 1 followed by 8 bytes.
+// A small sorted set is one block, ordered by score and member. Each entry consists of a varint
+// length, the member and its score. An integral score is zigzag-encoded, doubled and stored as a
+// varint, which is therefore even. Any other score is stored as a 1, followed by the 8 bytes of the
+// double.
 
 class PackedZset {
  public:
@@ -33,7 +34,7 @@ class PackedZset {
     double score = 0;
   };
 
-  // The block is empty or valid.
+  // `block` must be empty or valid.
   explicit PackedZset(std::string_view block) : block_(block) {}
 
   size_t size() const;
@@ -62,7 +63,7 @@ enum ZsetEncoding : uint8_t {
   kZsetTree = 2,        // a ZsetTree
 };
 
-// Views stay valid until the set is changed.
+// Reads a sorted set. Views stay valid until the set is changed.
 class ZsetReader {
  public:
   explicit ZsetReader(const Object& object);
@@ -75,12 +76,12 @@ class ZsetReader {
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
-  // Members of the ranks [begin, end), from the last to the first if `reverse`.
+  // Visits the members with ranks in [begin, end), from the last to the first if `reverse`.
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
   // Works like HashReader::Scan.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const ScoredMember&)> visit) const;
-  const ZsetTree* tree() const { return tree_; }  // null: it is packed
+  const ZsetTree* tree() const { return tree_; }  // null for a packed set
 
  private:
   const std::vector<ScoredMember>& items() const;
@@ -90,9 +91,9 @@ class ZsetReader {
   mutable std::vector<ScoredMember> items_;  // parsed from block_ on first use
 };
 
-// Changes the sorted set at key, creating it at the first Set and deleting the key with the last
-// member. The key is missing or a sorted set (the caller has checked the type). Keeps the time to
-// live.
+// Changes the sorted set at `key`. The first Set creates the key, and removing the last member
+// deletes it. The caller has checked that the key is missing or holds a sorted set. The key keeps
+// its time to live.
 class ZsetWriter {
  public:
   ZsetWriter(Db& db, std::string_view key);
@@ -102,7 +103,7 @@ class ZsetWriter {
   // The result of Find, which Set takes to avoid a second lookup. Valid until the next change.
   struct Member {
     std::string_view name;
-    std::optional<double> score;  // nullopt: it is not in the set
+    std::optional<double> score;  // nullopt if the member is not in the set
     PackedZset::Place place;      // packed sets only
   };
 
@@ -111,7 +112,7 @@ class ZsetWriter {
   void Set(const Member& member, double score);  // adds the member or updates its score
   void Set(std::string_view member, double score) { Set(Find(member), score); }
   bool Remove(std::string_view member);        // true if the member existed
-  void RemoveRange(size_t begin, size_t end);  // ranks
+  void RemoveRange(size_t begin, size_t end);  // removes the ranks [begin, end)
   // Replaces the value with a ZsetTree of `items`. If `items` is empty, the caller must add a
   // member next.
   void ConvertToTree(const std::vector<ScoredMember>& items);

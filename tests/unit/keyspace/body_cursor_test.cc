@@ -33,8 +33,7 @@ std::string BytesOf(const Object& object) {
   return std::string(StringBytes(object, scratch));
 }
 
-// Iterates over strings and hashes, a step at a time, while their keys are changed, deleted,
-// renamed.
+// Reads strings and hashes step by step while their keys are changed, deleted and renamed.
 class BodyScenario {
  public:
   explicit BodyScenario(uint64_t seed)

@@ -21,7 +21,7 @@ namespace {
 
 constexpr KeyspaceOptions kOptions = {.databases = 2, .hash_seed = 7};
 
-// Written in small parts, so that there are many moments at which a run can be interrupted.
+// Makes a run write in small parts, so that it can be interrupted at many points.
 constexpr CheckpointOptions kSmallParts = {.written_together_bytes = 1};
 
 void Begin(Keyspace& keyspace, Checkpointer& checkpointer, uint64_t applied_index) {
@@ -95,7 +95,7 @@ TEST_P(CheckpointProperty, LoadsTheStateAtBeginWhateverHappensAfterIt) {
     Loaded loaded = LoadFrom(files);
     ASSERT_EQ(loaded.meta.applied_index, index_at_begin);
     ASSERT_EQ(Picture(*loaded.keyspace), at_begin) << "round " << round;
-    if (round % 4 == 3) {  // go on from what was loaded
+    if (round % 4 == 3) {  // Continue with the loaded keyspace.
       checkpointer = std::move(loaded.checkpointer);
       keyspace = std::move(loaded.keyspace);
     }

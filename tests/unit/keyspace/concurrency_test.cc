@@ -63,7 +63,7 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
       }
     });
   }
-  // The applier and Begin take turns at a lock, as the node's applier does both.
+  // A lock serialises the writes and Begin, because on a real node the applier does both.
   Mutex apply_mu;
   std::thread applier([&] {
     while (!stop) {

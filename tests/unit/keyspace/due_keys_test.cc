@@ -29,7 +29,7 @@ class CountingClock final : public Clock {
   const int64_t wall_ms_;
 };
 
-// The last entry was at 1000, and the clock has run on to 2000.
+// The last entry was at 1000, and the clock has advanced to 2000.
 class DueKeysTest : public ::testing::Test {
  protected:
   void Set(const std::string& key, int64_t expire_at_ms) {

@@ -1,4 +1,4 @@
-// The elements of a value are read alike, whatever its type and size.
+// Element cursors behave the same for values of every type and size.
 #include <gtest/gtest.h>
 
 #include <algorithm>

@@ -1,5 +1,4 @@
-// The index and the times of a hash's fields agree with plain containers while they grow and
-// shrink.
+// Compares FieldIndex and FieldExpiries with standard containers while they grow and shrink.
 #include <gtest/gtest.h>
 
 #include <algorithm>

@@ -171,7 +171,7 @@ TEST(Scan, PagesDependOnlyOnTheKeys) {
   EXPECT_EQ(pages_after(0), pages_after(3000));
 }
 
-// A call must not go through a million expired keys to find its ten.
+// One call must not skip a million expired keys in search of ten live ones.
 TEST(Scan, GoesPastABoundedNumberOfExpiredKeys) {
   Keyspace keyspace({.databases = 1});
   for (int i = 0; i < 20000; ++i) {

@@ -180,7 +180,7 @@ TEST_F(Snapshot, TakeoverIsAtomicForReaders) {
   Checkpointer loaded_checkpointer(&loaded, to.get());
   ASSERT_TRUE(loaded_checkpointer.Load(2).ok());
 
-  // Readers see the old or the new whole, never a mixture.
+  // Readers see either the old state or the new one, never a mixture.
   StripeSet all;
   all.AddAll();
   std::atomic<bool> stop{false};

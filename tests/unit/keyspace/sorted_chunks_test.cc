@@ -34,7 +34,7 @@ std::vector<Entry> SortedContents(const Model& model) {
   return all;
 }
 
-// Changes the chunks and a map alike.
+// Applies the same changes to the chunks and to a map.
 class SortedChunksTest : public ::testing::Test {
  protected:
   static constexpr uint64_t kKeys = 20'000;

@@ -11,7 +11,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kPiece = 300'000;  // no multiple of Blob::kPieceBytes
+constexpr size_t kPiece = 300'000;  // not a multiple of Blob::kPieceBytes
 constexpr size_t kSize = 5 * kPiece + 17;
 
 std::string Value() {

@@ -1,4 +1,4 @@
-// Defines the numbers of Redis's RDB format, which the reader and the writer share.
+// The constants of Redis's RDB format, which the reader and the writer share.
 #pragma once
 
 #include <cstddef>
@@ -11,8 +11,7 @@ inline constexpr uint16_t kVersion = 10;            // Redis 7.0, which Kiwi wri
 inline constexpr uint16_t kStream3Version = 11;     // Redis 7.2
 inline constexpr uint16_t kStream5Version = 14;     // Redis 8.8
 inline constexpr uint16_t kPayloadVersionMax = 14;  // Redis 8.8, the newest that RESTORE accepts
-// Valkey 9 has its own version number. Kiwi reads it, and writes it for hashes with expiring
-// fields.
+// Valkey 9's own version number. Kiwi reads it, and writes it for hashes with expiring fields.
 inline constexpr uint16_t kValkeyVersion = 80;
 inline constexpr uint16_t kRedisFieldExpiryVersion = 12;  // Redis 7.4
 
@@ -59,9 +58,9 @@ enum class TypeCode : uint8_t {
   kStream2 = 19,
   kSetListpack = 20,
   kStream3 = 21,
-  kHashValkeyExpiry =
-      22,            // Only the release candidates of Redis 7.4 gave this code another meaning.
-  kHashExpiry = 24,  // Redis 7.4
+  // Valkey 9. The release candidates of Redis 7.4 gave this code another meaning.
+  kHashValkeyExpiry = 22,
+  kHashExpiry = 24,          // Redis 7.4
   kHashListpackExpiry = 25,  // Redis 7.4
   kStream4 = 26,             // Redis 8.6 adds the records of XADD IDMP.
   kStream5 = 27,             // Redis 8.8 adds the entries that XNACK has released.

@@ -43,14 +43,14 @@ class Input {
     return ReadNumber<T, GetBigEndian<T>>(value);
   }
   bool ReadLength(uint64_t* n);
-  // Replaces *out by a decompressed string of at most kStringBytesMax bytes.
+  // Reads a string of at most kStringBytesMax bytes into *out, decompressing it if necessary.
   bool ReadString(std::string* out);
   // Skips a string of any size. Sets *size_max, if given, to a bound on the size that ReadString
   // would have produced.
   bool SkipString(uint64_t* size_max = nullptr);
 
-  // Returns the size to which the next string expands if it is compressed and valid, or else 0. The
-  // input must be in memory.
+  // Returns the decompressed size of the next string, or 0 if it is not compressed or is invalid.
+  // The input must be in memory.
   uint64_t NextDecompressedBytes() const;
 
   // Records a corruption at the current offset and returns false.
@@ -88,8 +88,8 @@ class Input {
 
 // Appends a length, or any other unsigned number, in 1 to 9 bytes.
 void PutLength(std::string* out, uint64_t n);
-// Appends a string without compression. A string that spells a 32-bit integer is stored in integer
-// form.
+// Appends a string without compression. A string that represents a 32-bit integer is stored as an
+// integer.
 void PutString(std::string* out, std::string_view bytes);
 
 // --- payloads ---
@@ -101,8 +101,8 @@ void PutString(std::string* out, std::string_view bytes);
 std::string SealPayload(std::string body);
 // Returns a view of the body, or nullopt if the version is too new or the checksum is wrong.
 std::optional<std::string_view> OpenPayload(std::string_view payload);
-// Returns the RDB version that a server must support to restore `payload`. OpenPayload must have
-// accepted it.
+// Returns the RDB version that a server must support to restore `payload`, which must have passed
+// OpenPayload.
 uint16_t PayloadVersion(std::string_view payload);
 
 }  // namespace kiwi::rdb

@@ -117,13 +117,13 @@ bool FileReader::ReadAux() {
   if (name != "repl-stream-db") return in_.SkipString();
   std::string value;
   if (!in_.ReadString(&value)) return false;
-  // With -1, the stream begins with a SELECT.
+  // The value is -1 if the replication stream begins with its own SELECT.
   if (!ParseUint64(value, &stream_db_)) stream_db_ = 0;
   return true;
 }
 
 // Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte
-// class.
+// class identifier.
 bool FileReader::SkipKeyMeta(FileEntry* entry) {
   entry->dropped = "keys arrive without the metadata that modules have attached to them";
   uint64_t count = 0;

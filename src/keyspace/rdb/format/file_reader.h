@@ -26,8 +26,8 @@ struct FileEntry {
   int64_t expires_at_ms = 0;  // Unix time; 0 for no expiry
   int64_t idle_s = -1;        // LRU idle time; -1 if absent
   int64_t frequency = -1;     // LFU counter; -1 if absent
-  std::string unsupported;    // If set, why RESTORE cannot take the value. `value` is then empty.
-  std::string dropped;        // If set, a detail of the key that RESTORE drops.
+  std::string unsupported;    // If set, why RESTORE cannot accept the value; `value` is empty.
+  std::string dropped;        // If set, describes information about the key that is lost.
 };
 
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
@@ -50,8 +50,8 @@ class FileReader {
   uint64_t offset() const { return in_.offset(); }
   // Returns the bytes read ahead. After the last entry, these are bytes that follow the file.
   std::string_view rest() const { return in_.rest(); }
-  // Returns the database in which a replication stream after the file begins. Valid after the last
-  // entry.
+  // Returns the database that is selected at the start of the replication stream that follows the
+  // file. Valid after the last entry.
   uint64_t stream_db() const { return stream_db_; }
 
  private:

@@ -69,8 +69,8 @@ class ValueParser {
   }
 
  private:
-  // Reads a count and that many parts. Each part consumes input, so a corrupt count fails at the
-  // input's end.
+  // Reads a count, and then that many parts. Each part consumes input, so a corrupt count cannot
+  // make this loop beyond the end of the input.
   bool Repeat(bool (ValueParser::*part)()) {
     uint64_t count = 0;
     if (!in_.ReadLength(&count)) return false;
@@ -114,8 +114,8 @@ class ValueParser {
     return Item() && in_.ReadFixed(&at_ms) && (at_ms == -1 || FieldExpiry(at_ms));
   }
 
-  // Redis writes 0 for a field that does not expire, and otherwise 1 plus its offset from
-  // first_expiry_ms_.
+  // Redis writes 0 for a field that does not expire. Otherwise it writes the offset of the expiry
+  // time from first_expiry_ms_, plus 1.
   bool TimeThenField() {
     uint64_t offset_ms = 0;
     return in_.ReadLength(&offset_ms) && Item() &&
@@ -124,7 +124,8 @@ class ValueParser {
 
   bool Score(double* score) {
     if (layout_.code != TypeCode::kZsetText) return in_.ReadFixed(score);
-    // Before Redis 4.0, a score was text after a length byte. Three lengths denote special scores.
+    // Before Redis 4.0, a score was stored as a length byte and text. Three reserved lengths stand
+    // for NaN and the infinities.
     enum : uint8_t { kNan = 253, kInfinity = 254, kNegativeInfinity = 255 };
     using Limits = std::numeric_limits<double>;
     uint8_t size = 0;

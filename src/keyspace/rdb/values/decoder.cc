@@ -260,15 +260,15 @@ class SizeEstimator final : public ValueVisitor {
     return true;
   }
 
-  // Charges for the most elements that the block can hold, at two bytes each. Lists need no such
-  // charge, because they stay packed in memory.
+  // Charges for the largest number of elements that the block could hold, at two bytes each. Lists
+  // need no such charge, because they stay packed in memory.
   bool OnBlock(Packing /*packing*/, std::string_view /*block*/) override {
     if (kind_ != ValueKind::kList) bytes_ += string_bytes_ / 2 * kElementOverheadBytes;
     return true;
   }
 
-  // Estimates the rest of a stream (groups and producers) from its encoded size, and stops the
-  // parser.
+  // Estimates the rest of a stream (groups and producers) from its encoded size, and returns false
+  // to stop the parser there.
   bool OnMetadata(const StreamMetadata& /*metadata*/) override {
     constexpr uint64_t kGroupGrowthMax = 32;
     bytes_ += unread_bytes_ * kGroupGrowthMax;

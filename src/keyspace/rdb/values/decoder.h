@@ -18,10 +18,11 @@ struct DecodedValue {
   keyspace::Type type = keyspace::Type::kString;
   std::vector<std::string> elements;  // Lists and sets have elements; a string has exactly one.
   std::vector<std::pair<std::string, std::string>> fields;
-  // Unix times or kNoExpiry, in the order of `fields`. Fields beyond its end do not expire.
+  // Unix times or kNoExpiry, in the order of `fields`. If this vector is shorter, the remaining
+  // fields do not expire.
   std::vector<int64_t> field_expiries;
   std::vector<std::pair<std::string, double>> scores;
-  keyspace::Stream stream;  // Its groups hold Unix times.
+  keyspace::Stream stream;  // The times in its consumer groups are Unix times.
 };
 
 // Decodes the body of a DUMP payload into a fresh *value. Returns false if the body is invalid.
@@ -29,12 +30,11 @@ struct DecodedValue {
 // and returns false as soon as *bytes_left is negative.
 bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left = nullptr);
 
-// Unpacking the elements of a packed block, such as a listpack, multiplies its memory by at most
-// this factor.
+// Unpacking a block, such as a listpack, multiplies its memory by at most this factor.
 inline constexpr int64_t kUnpackGrowthMax = 16;
 
-// Returns a bound on the bytes that the value of a payload takes once it is stored. The payload is
-// neither verified nor decompressed.
+// Returns an upper bound on the memory that the payload's value takes once it is stored. The
+// payload is neither verified nor decompressed.
 uint64_t RestoredBytesMax(std::string_view payload);
 
 }  // namespace kiwi::rdb

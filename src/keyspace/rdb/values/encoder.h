@@ -22,8 +22,8 @@ enum class Audience : uint8_t { kClient, kReplica };
 std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
                         Audience audience = Audience::kClient);
 
-// EncodeString, EncodeStream and EncodeCollection need no stripe if the caller passes a copy or a
-// snapshot.
+// EncodeString, EncodeStream and EncodeCollection need no stripe lock if the caller passes a copy
+// of the value, or a cursor from HoldElements.
 std::string EncodeString(std::string_view bytes);
 std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
                          Audience audience = Audience::kClient);

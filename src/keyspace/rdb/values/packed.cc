@@ -11,7 +11,7 @@ namespace kiwi::rdb {
 namespace {
 
 constexpr uint8_t kEnd = 0xff;
-// In a ziplist or a zipmap, this byte announces a length of four bytes.
+// In a ziplist or a zipmap, this byte means that a 4-byte length follows.
 constexpr uint8_t kLongLength = 0xfe;
 
 template <typename Int>

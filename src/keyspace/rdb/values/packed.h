@@ -13,8 +13,7 @@ namespace kiwi::rdb {
 
 // A few compressed bytes can expand to millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
-// Stored as the element count in a listpack or ziplist header if the count is unknown or does not
-// fit.
+// The element count in a listpack or ziplist header if the real count is unknown or too large.
 inline constexpr uint16_t kCountUnknown = 0xffff;
 
 // Appends the elements of `block`, with integers as digits. Returns false if the block is damaged
