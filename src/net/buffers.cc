@@ -25,8 +25,8 @@ constexpr size_t kSmallestOwnBlock = 256;
 // previous block.
 constexpr size_t kAheadBytes = size_t{1} << 20;
 constexpr size_t kAheadRoomMin = 4096;
-// Larger blocks are mapped, so that they can grow without being copied: copying 64 MB holds up a
-// loop for 50 ms.
+// Blocks of this size or more are memory-mapped, so that they can grow without being copied.
+// Copying 64 MB would stall the loop for 50 ms.
 constexpr size_t kMappedBytesMin = size_t{4} << 20;
 
 }  // namespace

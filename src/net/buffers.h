@@ -19,16 +19,16 @@ namespace kiwi::net {
 //
 // Received bytes that the connection's owner has not consumed yet, stored contiguously.
 //
-// The bytes are in reference-counted blocks. A loop reads into one shared block (the slab), so an
-// idle connection needs no memory, and a busy one reads into memory that is in the cache. Only
-// unconsumed bytes are copied to a block of the connection.
+// The bytes are stored in reference-counted blocks. A loop reads into one block that all its
+// connections share, the slab. So an idle connection needs no memory, and a busy one reads into
+// memory that is already in the CPU cache. Only unconsumed bytes are copied to a private block.
 //
-// While the owner does not read its input, further bytes are stored in additional blocks, which the
-// owner then pulls one after the other. So even large inputs are copied only a few times.
+// While the owner is not processing its input, further bytes are read ahead into additional blocks,
+// which the owner later pulls one at a time. So even large inputs are copied only a few times.
 
 // A reference to a block of received bytes, which keeps views into the block valid. It may be
-// dropped on any thread. Do not keep one for long, as for a blocked client, because a few bytes can
-// pin the loop's whole read block. Copy the bytes instead.
+// dropped on any thread. Do not keep one for long, for example while a client is blocked, because a
+// few bytes can pin the loop's whole slab. Copy the bytes instead.
 class InputBlock {
  public:
   InputBlock() = default;
@@ -38,8 +38,8 @@ class InputBlock {
   ~InputBlock() { Reset(); }
 
   InputBlock Share() const;
-  // Makes a large block larger without copying it; it may move. Returns false if it is small, or
-  // shared.
+  // Grows a memory-mapped block without copying it, though its address may change. Returns false if
+  // the block is shared, or too small to be mapped.
   bool Grow(size_t capacity);
   void Reset();
   explicit operator bool() const { return rep_ != nullptr; }
@@ -75,11 +75,11 @@ class InputBuffer {
     return block_ ? std::string_view(block_.bytes() + begin_, end_ - begin_) : std::string_view();
   }
   void Consume(size_t n) { begin_ += n; }
-  // Received and unconsumed bytes: data() and everything that was read ahead.
+  // Returns the number of unconsumed bytes: those in data(), plus those that were read ahead.
   size_t size() const { return end_ - begin_ + ahead_bytes_; }
-  // Moves bytes that were read ahead into data(). If data() is short, it gets the whole next block.
-  // Otherwise it grows to `wanted` bytes or twice its size, whichever is more, if available.
-  // Returns false if nothing was read ahead.
+  // Moves bytes that were read ahead into data(). If data() is short, the whole next block is
+  // appended. Otherwise data() grows to `wanted` bytes or twice its size, whichever is more, as far
+  // as bytes are available. Returns false if nothing was read ahead.
   bool Pull(size_t wanted);
   // Returns a reference to the block that holds data(). Existing views into data() stay valid while
   // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
@@ -94,12 +94,11 @@ class InputBuffer {
   void Clear();
 
   // --- for the connection ---
-  // Copies data() to slab[offset], and makes the rest of slab[offset, limit) the room for the next
-  // read.
+  // Copies data() to slab[offset], and reserves the rest of slab[offset, limit) for the next read.
   void MoveToSlab(const InputBlock& slab, size_t offset, size_t limit);
-  // Releases memory after the handler has seen the input. Frees the block if all bytes are
-  // consumed. Otherwise copies the rest to a block of fitting size, if it is in the loop's `slab`
-  // or in a much larger block.
+  // Releases memory after the handler has seen the input. If all bytes are consumed, this frees the
+  // block. If the remaining bytes are in the loop's `slab`, or in a block that is much too large,
+  // it copies them to a block of the right size.
   void Park(const InputBlock& slab);
   // Reserves space after all received bytes, without changing data().
   void ReserveAhead();
@@ -128,7 +127,7 @@ class InputBuffer {
   InputBlock block_;
   size_t begin_ = 0;
   size_t end_ = 0;
-  size_t limit_ = 0;  // end of our part of the block
+  size_t limit_ = 0;  // end of the part of the block that this buffer may use
   std::list<Ahead> ahead_;
   size_t ahead_bytes_ = 0;
 };
@@ -144,8 +143,8 @@ class OutputArena {
  public:
   // Returns n bytes that stay valid until Reset().
   char* Allocate(size_t n);
-  // True if the next Allocate(n) would start at p, so that a piece that ends there can grow in
-  // place.
+  // Returns true if the next Allocate(n) would start at p, so that a piece that ends there can grow
+  // in place.
   bool IsNext(const char* p, size_t n) const { return p == next_ && n <= left_; }
   void Reset();
 
@@ -164,10 +163,10 @@ class OutputQueue {
   void Append(std::string_view bytes, OutputArena& arena);
   // Takes over the buffer of a large string and copies a small one.
   void Append(std::string&& bytes, OutputArena& arena);
-  // Appends bytes that `owner` keeps alive. They are not copied, unless they are few.
+  // Appends bytes that `owner` keeps alive. Only short strings are copied.
   void AppendShared(std::shared_ptr<const void> owner, std::string_view bytes, OutputArena& arena);
-  // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
-  // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
+  // Writes as much as the socket accepts, through `tls` if that is set. After kBlocked, the queue
+  // stops using the arena until everything is written. After kError, errno has the reason.
   FlushResult Flush(int fd, tls::Session* tls = nullptr);
   // Copies the output out of the arena, so that it outlives this iteration, as if Flush had
   // returned kBlocked.

@@ -20,7 +20,7 @@ namespace {
 // buffer grows with the bytes received, so a client cannot reserve 512 MB merely by announcing it.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 7;
-// Limits one read, so that one connection does not hold up the others.
+// Limits the size of one read, so that a single connection cannot starve the others.
 constexpr size_t kMaxReadBytes = 1 << 20;
 constexpr int kMaxDiscards = 16;
 
@@ -139,8 +139,7 @@ ssize_t Connection::Receive() {
   return n;
 }
 
-// Points input_ at the memory to read into: the loop's shared read block, or a private block for a
-// large value.
+// Points input_ at the memory to read into: the loop's slab, or a private block for a large value.
 void Connection::PrepareRead() {
   if (read_hint_ == kReadAhead || input_.has_ahead()) return input_.ReserveAhead();
   const size_t held = input_.data().size();
@@ -157,7 +156,7 @@ void Connection::PrepareRead() {
     input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + chunk);
     return;
   }
-  // Use up the room that an earlier hint reserved, because growing on every read would copy the
+  // Use up the space that an earlier hint reserved, because growing on every read would copy the
   // buffer each time.
   if (input_.own_room() >= (missing > 0 ? std::min(missing, chunk) : chunk)) return;
   const size_t wanted =
@@ -198,7 +197,7 @@ void Connection::WriteShared(std::shared_ptr<const void> owner, std::string_view
 }
 
 void Connection::MarkDirty() {
-  if (dirty_ || backlogged_) return;  // OnEvent writes a backlog when the socket has room.
+  if (dirty_ || backlogged_) return;  // OnEvent flushes once the socket is writable.
   dirty_ = true;
   loop_->dirty.push_back(this);
 }
@@ -238,7 +237,8 @@ void Connection::OnFlushed() {
   if (close_after_flush_) {
     Close(Status(StatusCode::kNetwork, "closed by the server"));
   } else if ((had_backlog || AwaitsDrain()) && handler_ != nullptr) {
-    // Also notify a handler that paused for a large output, which the socket then took at once.
+    // This includes a handler that paused because of a large output, which the socket then accepted
+    // in one write.
     handler_->OnDrained(*this);
   }
 }
@@ -277,8 +277,8 @@ void Connection::EndSuspension() {
   if (state_ != State::kOpen) return;  // A moving connection gets a new timer when it arrives.
   suspended_until_ns_ = 0;
   output_.Block();
-  // Fake a backlog, so that the next event sends the output and calls OnDrained even if there is
-  // none.
+  // Pretend that there is a backlog, so that the next event sends the output and calls OnDrained,
+  // even if there is no output.
   backlogged_ = true;
   UpdateWatch(/*stop_reading=*/false);
 }
@@ -358,8 +358,8 @@ void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
   if (state_ != State::kOpen) return;  // OnClosed follows instead.
   state_ = State::kMoving;
   move_target_ = &loop.impl();
-  // Count the connection on the target loop now, so that the pool does not remove that loop as
-  // empty.
+  // Count the connection on the target loop right away, so that the pool does not consider that
+  // loop empty and remove it.
   move_target_->connection_count.fetch_add(1, std::memory_order_relaxed);
   move_done_ = std::move(done);
   loop_->leaving.push_back(this);

@@ -1,10 +1,11 @@
-// A client's byte stream. It belongs to one loop at a time and is used only on that loop's thread.
-// It owns its descriptor, so it can move to another loop (docs/decisions/001).
+// A client's byte stream. A connection belongs to one loop at a time, and is used only on that
+// loop's thread. It owns its descriptor, which lets it move to another loop (see
+// docs/decisions/001-connection-owns-its-descriptor.md).
 //
-// Output is collected, and the loop writes it at the end of its iteration with one system call. The
-// rest waits until the socket is writable. A handler may call all functions below at any time, also
-// inside its own callbacks: a connection is destroyed only at the end of an iteration, never during
-// a call.
+// Output is buffered, and the loop writes it with one system call at the end of its iteration.
+// Whatever the socket does not accept is sent once it is writable again. A handler may call any
+// method at any time, even inside its own callbacks, because a connection is destroyed only at the
+// end of an iteration.
 //
 // With TLS, the handler sees only decrypted bytes, and each read delivers all complete records that
 // have arrived.
@@ -38,12 +39,12 @@ class Connection final : private LoopTask {
     // New bytes are in connection.input(). Called once per read. Bytes that the handler does not
     // consume stay there, and the next read appends to them.
     virtual void OnInput(Connection& connection) = 0;
-    // All output was sent (unsent_bytes() fell to 0). Called only if the socket had been full, or
-    // while reading is paused or reads ahead. The loop's end-of-iteration hook may have run
+    // All output has been sent, so unsent_bytes() is 0. Called only if the socket had been full, or
+    // if the connection is paused or reading ahead. The loop's end-of-iteration hook may have run
     // already, so a handler that creates work must wake the loop.
     virtual void OnDrained(Connection& connection) = 0;
-    // The peer will send no more, but may still be reading (it closed its side, or the connection).
-    // A handler with unfinished replies can write them and then call CloseAfterFlush().
+    // The peer will send nothing more, but may still be reading if it has closed only its sending
+    // side. A handler with unfinished replies can write them and then call CloseAfterFlush().
     virtual void OnEndOfInput(Connection& connection) {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
@@ -64,19 +65,20 @@ class Connection final : private LoopTask {
   Handler* handler() { return handler_; }
   Loop& loop();
   InputBuffer& input() { return input_; }
-  // Tells the next read how large input().data() must become for the handler to continue
-  // (RequestParser::bytes_wanted()), so that it can reserve space for a large value. The buffer
-  // grows only in proportion to the bytes received, so a false announcement costs little memory.
+  // Tells the connection how large input().data() must become for the handler to continue (see
+  // RequestParser::bytes_wanted), so that it can reserve space for a large value. The buffer grows
+  // only in proportion to the bytes received, so a client that announces a huge value without
+  // sending it costs little memory.
   //
   // The hint lasts for one read; set it again in OnInput until the value is complete. 0 means
   // unknown. kReadAhead means that the handler ignores its input for now, and will Pull() it later.
   static constexpr size_t kReadAhead = static_cast<size_t>(-1);
   void SetReadHint(size_t bytes) { read_hint_ = bytes; }
-  // Appends output; never blocks. The string's buffer is taken over when large, copied when small.
+  // Appends output, and never blocks. A large rvalue string is moved, and anything else is copied.
   void Write(std::string&& bytes);
   void Write(std::string_view bytes);
   void Write(const char* text) { Write(std::string_view(text)); }
-  // Appends bytes that `owner` keeps alive. They are not copied, unless they are few.
+  // Appends bytes that `owner` keeps alive. Only short strings are copied.
   void WriteShared(std::shared_ptr<const void> owner, std::string_view bytes);
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
@@ -84,8 +86,8 @@ class Connection final : private LoopTask {
   void PauseReading() { paused_ = true; }
   void ResumeReading();
   bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
-  // Neither reads nor sends for `ms` milliseconds; 0 does nothing. OnDrained follows afterwards,
-  // once all output is sent.
+  // Stops reading and sending for `ms` milliseconds; 0 does nothing. Afterwards, OnDrained is
+  // called once all output has been sent.
   void Suspend(int64_t ms);
   bool suspended() const { return suspended_until_ns_ != 0; }
   // Stops reading, sends the pending output, and closes. Gives up after
@@ -105,7 +107,7 @@ class Connection final : private LoopTask {
   bool uses_tls() const { return tls_ != nullptr; }
   bool is_unix() const { return local_.is_unix; }
   bool peer_is_loopback() const { return peer_.is_loopback; }
-  void SetKeepAlive(int seconds);  // 0: off
+  void SetKeepAlive(int seconds);  // 0 disables keepalive probes.
 
  private:
   friend class Loop;
@@ -128,7 +130,7 @@ class Connection final : private LoopTask {
   // Reads once into input_, and returns what recv would.
   ssize_t Receive();
   void OnSocketError(int error);
-  bool Flush();  // false: an error closed the connection
+  bool Flush();  // Returns false if an error has closed the connection.
   void OnFlushed();
   void StartSuspendTimer();
   void StopSuspendTimer();
@@ -171,11 +173,11 @@ class Connection final : private LoopTask {
 // Returns null and closes the descriptor if the loop cannot poll it or is stopping. `tls` is the
 // descriptor's session after its handshake, if it has one.
 Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tls = nullptr);
-// Shuts down the sending side and discards pending input. Closing with unread input would reset the
-// connection, and the peer could lose the last reply.
+// Shuts down the sending side and discards pending input. Closing a socket with unread input would
+// reset the connection, and the peer could lose the last reply.
 void EndOutput(int fd);
-// Sends a final message, as far as the socket accepts it at once, and closes the descriptor. Any
-// thread.
+// Sends as much of a final message as the socket accepts without blocking, and closes the
+// descriptor. Any thread may call this.
 void CloseDescriptor(int fd, std::string_view last_word);
 
 }  // namespace kiwi::net

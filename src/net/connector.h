@@ -30,9 +30,9 @@ struct ConnectResult {
 };
 
 // Connects to `host` and passes the result to `done`. Call this on the loop's thread. `done` runs
-// there exactly once, after this call and at the latest when the loop stops. `timeout_ms` starts
-// once the name is resolved; the system limits the time of the lookup. The resolver must be
-// destroyed before the loop.
+// on that thread exactly once, after this call has returned and at the latest when the loop stops.
+// `timeout_ms` starts once the name is resolved; the lookup has the system's own timeout. The
+// resolver must be destroyed before the loop.
 void ConnectTcp(Loop& loop, Resolver& resolver, const std::string& host, int port,
                 int64_t timeout_ms, std::function<void(ConnectResult)> done);
 

@@ -1,4 +1,5 @@
-// Runs TLS handshakes on a thread of its own, so that their cryptography delays no other loop.
+// Runs TLS handshakes on a dedicated thread, so that their cryptography does not delay the net
+// loops.
 #pragma once
 
 #include <atomic>
@@ -34,16 +35,16 @@ class Handshaker {
     int64_t timeout_ms = 0;
   };
 
-  // If more than `accepted_max` handshakes of accepted sockets are unfinished, one of them fails
-  // (ChooseEvicted).
+  // If more than `accepted_max` incoming handshakes are in progress, one of them is aborted (see
+  // ChooseEvicted).
   Handshaker(std::string thread_name, size_t accepted_max);
   ~Handshaker();  // Calls Stop.
 
-  // Returns false while the thread is overloaded. A listener that waits for room keeps the number
-  // of accepted sockets below twice `accepted_max`.
+  // Returns false while the thread is overloaded. A listener that stops accepting while this is
+  // false keeps the number of accepted sockets below twice `accepted_max`.
   bool has_room() const { return accepted_count_.load() / 2 < accepted_max_; }
   void Begin(const Request& request, const Done& done) KIWI_EXCLUDES(mu_);
-  // Fails all unfinished handshakes and later ones. Further calls do nothing.
+  // Fails all handshakes that are in progress or begin later. Idempotent.
   void Stop() KIWI_EXCLUDES(mu_);
 
  private:

@@ -88,8 +88,8 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
 
 constexpr int kInheritedFdLimit = 1024;
 
-// Returns the listening sockets inherited across exec(). They lack close-on-exec, which this
-// process sets on its own.
+// Returns the listening sockets that were inherited across exec(). They can be recognised by their
+// missing close-on-exec flag, which this process sets on all listeners that it opens.
 std::vector<int> InheritedListeners() {
   std::vector<int> found;
   for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
@@ -191,7 +191,7 @@ namespace {
 
 // Limits accepts per event, so that a burst of new clients does not delay existing ones.
 constexpr int kAcceptsPerEvent = 64;
-// Pause after running out of descriptors.
+// How long accepting pauses after the process has run out of descriptors.
 constexpr uint64_t kRetryMs = 100;
 
 bool OutOfResources(int error) {
@@ -285,7 +285,7 @@ void Listener::Impl::BeginPolling() {
   Watch();
 }
 
-// Starts to poll all sockets; tries again later if the system is out of memory.
+// Starts polling all sockets, or retries later if the system is out of memory.
 void Listener::Impl::Watch() {
   for (Source& source : sources) {
     if (source.poller == nullptr) {

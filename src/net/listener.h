@@ -20,7 +20,7 @@ namespace kiwi::net {
 // address.
 Result<int> ListenTcp(const std::string& address, int port, int backlog);
 // Keeps a TCP listener open across exec(), if a descriptor below 1024 is free. ListenTcp in the new
-// process image takes it over, with the connections in its backlog.
+// process image takes it over, including the connections in its backlog.
 void KeepAcrossExec(int fd);
 // Closes the inherited listeners that ListenTcp has not taken over.
 void CloseInheritedListeners();
@@ -34,13 +34,13 @@ Result<int> ListenUnix(const std::string& path, unsigned permissions, int backlo
 struct ListenerOptions {
   static constexpr int kAnyPort = -1;  // any free port, the same for all addresses: see port()
 
-  // Numeric IPv4 or IPv6 addresses. With a leading "-" ("-::1"), a missing address is no error.
-  // "*": all IPv4 addresses; "::*" or "::": all IPv6 addresses.
+  // Numeric IPv4 or IPv6 addresses. "*" means all IPv4 addresses, and "::*" or "::" all IPv6
+  // addresses. An address with a leading "-", such as "-::1", is skipped if the machine lacks it.
   std::vector<std::string> bind = {"127.0.0.1"};
-  int port = 6379;  // 0: no TCP
+  int port = 6379;  // 0 disables TCP
   int backlog = 511;
-  std::string unix_socket;               // empty: none
-  unsigned unix_socket_permissions = 0;  // 0: determined by the umask
+  std::string unix_socket;               // empty for no unix socket
+  unsigned unix_socket_permissions = 0;  // 0 leaves them to the umask
 };
 
 class Listener {
@@ -53,17 +53,16 @@ class Listener {
            std::function<bool()> has_room = nullptr);
   ~Listener();  // Calls Close.
 
-  // Binds and listens. After an error (address in use …) nothing stays open. Replaces the unix
-  // socket file of a server that no longer runs; a file on which another server listens is an
-  // error. Call it once, before the loop starts or while it runs.
+  // Binds and listens. After an error, such as an address in use, no socket stays open. A stale
+  // unix socket file is replaced, but it is an error if another server still listens on it. Call
+  // this once, before the loop starts or while it runs.
   Status Start();
-  // Stops accepting connections and removes the unix socket file. Any thread may call this, also
-  // repeatedly.
+  // Stops accepting connections and removes the unix socket file. Thread-safe and idempotent.
   void Close();
   // Passes the TCP sockets across exec(). Call it before Close.
   void KeepAcrossExec() const;
   std::vector<std::string> addresses() const;  // "127.0.0.1:6379", "/path" for unix
-  int port() const;                            // the TCP port, 0 without one
+  int port() const;                            // the TCP port, or 0 without TCP
 
  private:
   struct Impl;

@@ -21,7 +21,8 @@ namespace {
 thread_local const Loop::Impl* current_loop = nullptr;
 
 // Tasks that the loop posts to itself run in the same iteration, so that their replies are sent
-// with it. The rounds are limited, so that tasks that post each other cannot starve the sockets.
+// along with the others. The number of rounds is limited, so that tasks that keep posting each
+// other cannot starve the sockets.
 constexpr int kTaskRounds = 4;
 constexpr int kFlushRounds = 4;
 constexpr int64_t kLingerCheckMs = 1000;

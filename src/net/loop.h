@@ -1,9 +1,9 @@
 // A net loop: one thread with one libuv loop and its connections.
 //
-// An iteration handles all readable sockets (one read per handler), then completions from other
-// threads, then the end-of-iteration hook (in which the server drains the priority channel), and
-// then writes the output of each connection with one call. So all replies of an iteration are sent
-// together.
+// An iteration first reads once from each readable socket. It then runs the tasks that other
+// threads have posted, calls the end-of-iteration hook (in which the server drains the priority
+// channel), and finally writes each connection's output with one system call. So all replies of an
+// iteration are sent together.
 #pragma once
 
 #include <atomic>
@@ -19,10 +19,9 @@ namespace kiwi::net {
 
 class Connection;
 
-// Work that another thread passes to a loop. The task is intrusive and owned by the thread that
-// posts it, so that a completion allocates nothing. RunOnLoop() is called exactly once per Post, on
-// the loop's thread. As soon as it starts, the task may be posted again or destroyed, but not
-// earlier.
+// Work that another thread passes to a loop. The task is an intrusive list node that the posting
+// thread owns, so posting it allocates nothing. RunOnLoop() is called exactly once per Post, on the
+// loop's thread. The task must not be destroyed or posted again until that call has started.
 class LoopTask {
  public:
   LoopTask() = default;
@@ -39,10 +38,10 @@ class LoopTask {
 
 struct LoopOptions {
   std::string name = "kiwi-net-0";
-  size_t read_chunk_bytes = 64 << 10;  // maximum size of one read
+  size_t read_chunk_bytes = 64 << 10;  // maximum size of one read into the slab
   // How long to keep polling after the last event before sleeping (see Spinning). 0 disables it.
   int64_t spin_us = 0;
-  // Time for a closing connection to write its output.
+  // How long a closing connection may take to send its remaining output.
   int64_t close_linger_ms = 10'000;
 };
 
@@ -72,8 +71,8 @@ class Loop {
   void SetContext(std::shared_ptr<void> context);
   void* context() const;
   Status Start();
-  // Closes all connections and ends the thread, after all posted tasks have run. Idempotent. Not
-  // allowed on the loop's own thread.
+  // Closes all connections and ends the thread, after all posted tasks have run. Idempotent. Must
+  // not be called on the loop's own thread.
   void Stop();
 
   // --- any thread ---
@@ -90,9 +89,9 @@ class Loop {
   int64_t iteration_us() const;
   // Returns how long the current iteration has been running, or 0 while the loop polls.
   int64_t busy_us() const;
-  int64_t woke_ns() const;  // monotonic start of the current iteration; 0: the loop is polling
+  int64_t woke_ns() const;  // monotonic start time of the current iteration, or 0 while polling
   // Hold keeps a LoopPool from removing this loop until Release, even if it has no connections. Use
-  // it while unfinished work of a closed connection will still return to the loop.
+  // it if a connection has closed, but its unfinished work will still post a task to the loop.
   void Hold();
   void Release();
   size_t holds() const;
@@ -118,8 +117,9 @@ class Loop {
   std::unique_ptr<Impl> impl_;
 };
 
-// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs
-// one to wake a connection's loop after it has handed on the connection's batch.
+// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs a
+// hold if it wants to wake a connection's loop after it has given up ownership of that connection's
+// batch.
 class LoopHold {
  public:
   explicit LoopHold(Loop& loop) : loop_(loop) { loop_.Hold(); }

@@ -19,9 +19,9 @@
 
 namespace kiwi::net {
 
-// Tasks that other threads pass to a loop: an intrusive lock-free stack. The loop takes all tasks
-// at once and reverses them, so they run in FIFO order. One compare-and-swap per post, no
-// allocation.
+// An intrusive lock-free stack of the tasks that other threads pass to a loop. The loop takes all
+// tasks at once and reverses them, so they run in FIFO order. A post costs one compare-and-swap and
+// no allocation.
 class TaskStack {
  public:
   // Returns false if the stack is sealed.
@@ -72,14 +72,14 @@ class TaskStack {
   }
 
  private:
-  // An address that no task can have.
+  // Returns the sentinel that marks a sealed stack: an address that no task can have.
   LoopTask* Seal() const { return reinterpret_cast<LoopTask*>(const_cast<TaskStack*>(this)); }
 
   std::atomic<LoopTask*> head_{nullptr};
 };
 
 // Decides whether a loop keeps polling briefly before it sleeps, since a wake-up costs more than a
-// short spin. When spins end without an event, it backs off exponentially. Loop thread only.
+// short spin. If spins keep ending without an event, it backs off exponentially. Loop thread only.
 class Spinning {
  public:
   // Spins for up to `ns` after an event. 0 disables spinning.
@@ -199,7 +199,8 @@ struct Loop::Impl {
     std::function<void()> fn;
   };
   std::list<Timer> timers;
-  // libuv's timers count whole milliseconds, so WakeAt has a timerfd. The first call opens it.
+  // The timerfd behind WakeAt, which opens it on first use. libuv's own timers have a resolution of
+  // only one millisecond.
   struct Alarm {
     int fd = -1;
     Poller* poller = nullptr;

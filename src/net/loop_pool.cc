@@ -28,9 +28,10 @@ struct Member {
 
   Loop loop;
   int number = 0;
-  bool draining = false;   // under the pool's mutex
-  int64_t started_ns = 0;  // under the pool's mutex; 0: not started
-  // Connections on their way to this loop. They keep it from being removed as empty.
+  bool draining = false;   // guarded by the pool's mutex
+  int64_t started_ns = 0;  // guarded by the pool's mutex; 0 until the loop starts
+  // The number of connections on their way to this loop, which must not be removed before they
+  // arrive.
   std::atomic<size_t> promised{0};
 };
 using MemberPtr = std::shared_ptr<Member>;

@@ -1,5 +1,5 @@
-// The network pool: event loops whose number changes while clients are connected. No client is
-// disconnected: connections move to new loops when the pool grows, and leave a loop before it ends.
+// The network pool: a set of event loops that can be resized without disconnecting clients.
+// Connections move to new loops when the pool grows, and move off a loop before it is removed.
 #pragma once
 
 #include <cstddef>
@@ -52,9 +52,9 @@ class LoopPool {
   // Passes a connected, non-blocking descriptor to the loop with the fewest connections.
   // adopt(loop, fd) runs there and owns the descriptor (AdoptDescriptor).
   void Place(int fd, std::function<void(Loop&, int fd)> adopt);
-  // Moves the connection to the least loaded loop if its own is being removed, or has at least two
-  // connections more. Returns false if the connection stays. Call this on the connection's loop.
-  // `done` is passed to Connection::MoveTo.
+  // Moves the connection to the least loaded loop if its own loop is being removed, or has at least
+  // two more connections than that one. Returns false if the connection stays. Call this on the
+  // connection's loop. `done` is passed to Connection::MoveTo.
   bool MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done);
 
   Loop& first();

@@ -1,8 +1,8 @@
 // Looks up host names without blocking the caller.
 //
-// A lookup takes seconds if a name server is down, and cannot be interrupted. So each name gets a
-// thread of its own, for which neither other names nor a shutdown wait. libuv's resolver would run
-// only two lookups at a time, and would delay the loop's stop.
+// A lookup takes seconds if a name server is down, and cannot be interrupted. So each lookup runs
+// on its own detached thread, and delays neither other names nor a shutdown. libuv's resolver would
+// run only two lookups at a time, and would keep the loop from stopping.
 #pragma once
 
 #include <sys/socket.h>
@@ -46,8 +46,9 @@ class Resolver {
   Resolver& operator=(const Resolver&) = delete;
 
   // Calls `done` once, either during this call or later on another thread. `done` must not block or
-  // use the resolver. A known name gets its cached addresses at once, and is refreshed for the next
-  // call. So a reconnect never waits for a name server, and survives its outage.
+  // use the resolver. For a cached name, `done` gets the cached addresses at once, while a lookup
+  // refreshes them for the next call. So reconnecting never waits for a name server, and works even
+  // if that server is down.
   void Resolve(const std::string& host, Callback done);
 
  private:

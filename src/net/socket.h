@@ -13,7 +13,7 @@ namespace kiwi::net {
 // A connected socket that no loop owns yet.
 struct Socket {
   int fd = -1;                                  // Non-blocking. The receiver of the struct owns it.
-  std::shared_ptr<tls::Session> tls = nullptr;  // Past its handshake. Null for plain text.
+  std::shared_ptr<tls::Session> tls = nullptr;  // Handshake complete; null without TLS.
 };
 
 struct Endpoint {
@@ -23,7 +23,6 @@ struct Endpoint {
 };
 
 Endpoint PeerEndpoint(int fd);
-// Address of this end of the socket.
 Endpoint LocalEndpoint(int fd);
 
 }  // namespace kiwi::net

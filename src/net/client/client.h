@@ -36,7 +36,7 @@ struct Value {
 
   // Looks up a name in a map. Returns an empty value if it is absent.
   const Value& operator[](std::string_view name) const;
-  // Returns the first word of an error, such as "LOADING", or an empty string if this is no error.
+  // Returns the first word of an error, such as "LOADING", or an empty string for any other reply.
   std::string_view error_code() const;
   int64_t number() const;  // 0 if the text is not a number
 };
@@ -74,7 +74,8 @@ class Client {
   // Sets how long later calls wait for the server.
   void SetTimeout(int64_t timeout_ms);
 
-  // The methods below serve callers that encode commands themselves, or wait for several sockets.
+  // The following methods are for callers that encode commands themselves, or that poll several
+  // sockets.
 
   // Returns the socket, which callers may poll but neither read nor write.
   int fd() const;
@@ -87,8 +88,8 @@ class Client {
   // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the
   // read would block. Poll fd() only after nullopt, because a TLS session may hold further bytes.
   Result<std::optional<size_t>> ReadSome(char* out, size_t size);
-  // Appends the replies that have fully arrived, without waiting. Poll fd() to learn when to call
-  // it again.
+  // Appends the replies that have fully arrived, without waiting. Call it again once fd() is
+  // readable.
   Status ReadReplies(std::vector<Value>* replies);
 
  private:

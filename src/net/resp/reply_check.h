@@ -5,9 +5,9 @@
 
 namespace kiwi::resp {
 
-// Returns true if `bytes` are exactly one reply in this protocol version. Use it on untrusted bytes
-// before sending them, so that the client stays in step with its requests. Pushes and attributes
-// are not replies. Takes linear time.
+// Returns true if `bytes` are exactly one reply in this protocol version; pushes and attributes do
+// not count. Check untrusted bytes with it before sending them, because anything else would make
+// the client match later replies to the wrong requests. Takes linear time.
 bool IsOneReply(std::string_view bytes, int resp_version);
 
 // Returns the text of an error reply, or an empty string for any other reply.

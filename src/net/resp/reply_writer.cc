@@ -9,12 +9,12 @@ namespace kiwi::resp {
 namespace {
 
 constexpr size_t kHeaderChars = 1 + kMaxInt64Chars + 2;
-// Up to this size a bulk string is put together on the stack and appended once.
+// A bulk string up to this size is assembled on the stack, and appended in one call.
 constexpr size_t kSmallBulk = 128;
 
 inline char* PutHeader(char* out, char type, int64_t value) {
   *out++ = type;
-  // Most headers hold one or two digits, which are several times faster to write by hand than with
+  // Most headers have one or two digits. Writing those by hand is several times faster than calling
   // to_chars.
   if (value >= 0 && value < 100) {
     if (value >= 10) *out++ = static_cast<char>('0' + value / 10);

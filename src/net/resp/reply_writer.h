@@ -1,5 +1,5 @@
-// Writes replies in RESP2 or RESP3. Every call appends one value to the buffer; aggregates announce
-// how many values follow (a map of n announces n pairs).
+// Writes replies in RESP2 or RESP3. Every call appends one value to the buffer. For an aggregate,
+// the call writes only a header with the number of values that follow (for a map, of pairs).
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ class ReplyWriter {
 
   void Simple(std::string_view text);  // +OK
   void Ok() { out_->append("+OK\r\n"); }
-  // text begins with its code: "ERR syntax error", "WRONGTYPE …". CR and LF in it become spaces.
+  // `text` must begin with its code, as in "ERR syntax error". CR and LF in it become spaces.
   void Error(std::string_view text);
   void Integer(int64_t value);
   void Bulk(std::string_view bytes);

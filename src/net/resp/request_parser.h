@@ -45,7 +45,7 @@ class RequestParser {
   // After kNeedMore, the minimum size that `input` must reach, or 0 if unknown. Lets the caller
   // reserve memory once for a large value.
   size_t bytes_wanted() const { return bytes_wanted_; }
-  // Forgets a half-parsed request.
+  // Discards the state of a partial request.
   void Reset();
 
  private:

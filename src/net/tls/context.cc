@@ -37,8 +37,7 @@ STACK_OF(X509) * ChainOf(SSL_CTX* context) {
   return chain;
 }
 
-// Stores the certificate's expiry and serial in `first` if it expires earlier than the one that
-// `first` describes.
+// Updates `first` with the certificate's expiry and serial if this certificate expires earlier.
 void KeepEarlier(const X509* certificate, Expiry* first) {
   if (certificate == nullptr || NotAfter(certificate) >= first->unix_s) return;
   first->unix_s = NotAfter(certificate);

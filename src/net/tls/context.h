@@ -1,4 +1,4 @@
-// Loads certificates, keys and ciphers, from which sessions are made.
+// TLS contexts: the certificates, keys and ciphers from which sessions are created.
 #pragma once
 
 #include <cstdint>
@@ -31,7 +31,7 @@ struct ContextOptions {
   std::string node_host = {};
 
   // Empty strings select the defaults of OpenSSL.
-  std::string protocols = {};     // "TLSv1.2", "TLSv1.3", or both with a blank between them.
+  std::string protocols = {};     // "TLSv1.2", "TLSv1.3", or both separated by a space
   std::string ciphers = {};       // for TLS 1.2
   std::string ciphersuites = {};  // for TLS 1.3
   std::string dh_params_file = {};

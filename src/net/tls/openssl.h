@@ -12,11 +12,11 @@ namespace kiwi::tls {
 inline constexpr unsigned kHostFlags =
     X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS;
 
-// Returns the first error that OpenSSL has recorded for this thread, and forgets all of them.
+// Returns the first error in this thread's OpenSSL error queue, and clears the queue.
 std::string TakeError();
 
 // Returns true if `host`, a name or a numeric address, is a subject alternative name of the
-// certificate. A name with a leading dot stands for all names below it.
+// certificate. A name with a leading dot matches all its subdomains.
 bool IsIssuedFor(X509* certificate, const std::string& host);
 
 }  // namespace kiwi::tls

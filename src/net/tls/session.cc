@@ -22,13 +22,13 @@ constexpr size_t kBatchBytes = 4 * kRecordBytes;
 // One Read takes at most about this much from the socket, unless its buffer is larger, so that a
 // flood of empty records cannot occupy the thread.
 constexpr size_t kReceiveBytesMax = 4 * kRecordBytes;
-// OpenSSL answers some messages, such as key updates, while it reads. The answers are sent with the
-// next Write, and no output limit counts them. So the session fails once about this many bytes of
-// answers are unsent.
+// While it reads, OpenSSL answers some control messages, such as key updates. These answers wait
+// for the next Write, and count against no output limit. To bound their memory, the session fails
+// once about this many bytes of them are unsent.
 constexpr size_t kAnswerBytesMax = 4096;
 
-// A per-thread buffer that sessions borrow as unsent_ while they write, so that idle sessions need
-// none.
+// A per-thread buffer that sessions borrow as unsent_ while they write, so that an idle session
+// needs no buffer of its own.
 thread_local std::string spare_buffer;
 
 ssize_t FailWith(int error) {
@@ -41,8 +41,8 @@ int VerifyMode(ClientAuth auth) {
   return SSL_VERIFY_PEER | (auth == ClientAuth::kRequired ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0);
 }
 
-// Info callback that treats the first renegotiation request as the end of the input. OpenSSL would
-// refuse each request and go on, and one record can hold thousands of them.
+// Info callback that treats the first renegotiation request as the end of the input. Otherwise
+// OpenSSL would refuse each request and continue, and one record can hold thousands of them.
 void EndAtRenegotiation(const SSL* ssl, int event, int alert) {
   if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
   SSL_set_shutdown(const_cast<SSL*>(ssl), SSL_get_shutdown(ssl) | SSL_RECEIVED_SHUTDOWN);
@@ -97,7 +97,7 @@ Result<std::unique_ptr<Session>> Session::Connect(const Context& context, int fd
   SSL_set_connect_state(ssl);
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), host.c_str()) == 1) return session;
   SSL_set_hostflags(ssl, kHostFlags);
-  // OpenSSL would skip the check for an empty name, and take a leading dot for a pattern.
+  // OpenSSL would skip the check for an empty name, and treat a leading dot as a wildcard.
   if (host.empty() || host.starts_with('.') || SSL_set1_host(ssl, host.c_str()) != 1 ||
       SSL_set_tlsext_host_name(ssl, host.c_str()) != 1) {
     ERR_clear_error();
@@ -132,8 +132,7 @@ Result<Progress> Session::Handshake() {
 
 int Session::OnRead(BIO* bio, char* out, int size) {
   const int n = static_cast<Session*>(BIO_get_data(bio))->Receive(out, static_cast<size_t>(size));
-  // Report the end of the input as "retry", because OpenSSL would refuse to write after it has seen
-  // the end.
+  // Report the end of the input as "retry", because OpenSSL refuses to write once it has seen EOF.
   BIO_clear_retry_flags(bio);
   if (n < 0) BIO_set_retry_read(bio);
   return n;
@@ -195,7 +194,8 @@ size_t Session::Decrypt(char* out, size_t size) {
       break;
     }
     done += n;
-    // The socket is read again only if it probably has more, and `out` has room for all of that.
+    // Read the socket again only if it probably has more bytes, and `out` has space for a whole
+    // record.
     if (!socket_has_more_ || size - done < kBufferedBytesMax) receive_budget_ = 0;
     receive_flags_ = MSG_DONTWAIT;
   }

@@ -28,7 +28,8 @@ namespace kiwi::tls {
 // Whether a client must present a certificate. An optional one must still be valid.
 enum class ClientAuth : uint8_t { kNo, kOptional, kRequired };
 
-// Selects the names of a certificate: none, the subject's common name, or its alternative URIs.
+// Selects which names to take from a certificate: none, the subject's common name, or the URIs
+// among its alternative names.
 enum class NameField : uint8_t { kNone, kCommonName, kUri };
 
 enum class Progress : uint8_t { kDone, kWantRead, kWantWrite };
@@ -49,8 +50,8 @@ class Session {
   Session& operator=(const Session&) = delete;
 
   // Continues the handshake as far as the socket allows, and reads no byte beyond its end. Returns
-  // kNetwork if the connection fails, and kInvalidArgument if TLS itself does, as for a refused
-  // certificate. The methods below need a finished handshake.
+  // kNetwork if the connection fails, and kInvalidArgument for a TLS error such as a rejected
+  // certificate. All methods below require a finished handshake.
   Result<Progress> Handshake();
 
   // Works like recv; `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which
@@ -60,22 +61,21 @@ class Session {
   ssize_t Read(char* out, size_t size, int flags = 0);
   // Reads buffered bytes without touching the socket.
   size_t ReadBuffered(char* out, size_t size);
-  // Returns true if Read would return bytes without touching the socket. Check this before polling
-  // the socket.
+  // Returns true if Read would return bytes without touching the socket. Check it before polling.
   bool HasBuffered();
 
   // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces share a record. After a short
   // write, the next call must start with the unwritten bytes, though their address may differ.
   ssize_t Write(std::span<const iovec> pieces, int flags = 0);
   ssize_t Write(std::string_view bytes, int flags = 0);
-  // Tells the peer that the output is complete, if the socket has room. It never blocks.
+  // Sends close_notify if the socket has space for it. Never blocks.
   void Shutdown();
 
-  // Returns true if the peer has shown a certificate for `host`, a name or an address. A name with
-  // a leading dot stands for all names below it.
+  // Returns true if the peer has presented a certificate for `host`, a name or an address. A name
+  // with a leading dot matches all its subdomains.
   bool PeerIs(const std::string& host) const;
-  // Returns names from the certificate that the peer has shown, in their order. They may hold any
-  // byte.
+  // Returns the selected names from the peer's certificate, in order. They may contain arbitrary
+  // bytes.
   std::vector<std::string> PeerNames(NameField field) const;
   const std::string& error() const { return error_; }
 
@@ -92,8 +92,8 @@ class Session {
   // there are none.
   int Receive(char* out, size_t size);
   size_t Decrypt(char* out, size_t size);
-  // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless it
-  // only needs more input.
+  // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless
+  // OpenSSL merely needs more input.
   void NoteFailure();
   // Appends records to `unsent_`. Returns false after an error.
   bool Encrypt(std::string_view bytes);

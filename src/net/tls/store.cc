@@ -10,7 +10,7 @@
 namespace kiwi::tls {
 namespace {
 
-// Returns a text that changes whenever one of the files is written or replaced.
+// Returns a fingerprint that changes whenever one of the files is written or replaced.
 std::string FileStamps(const ContextOptions& o) {
   std::string stamps;
   for (const std::string& path :

@@ -1,4 +1,4 @@
-// Holds a server's current certificates and rules, and replaces them while the server runs.
+// Holds a server's current certificates and TLS policy, and replaces them while the server runs.
 #pragma once
 
 #include <atomic>
@@ -18,10 +18,10 @@ namespace kiwi::tls {
 
 struct Policy {
   ClientAuth auth_clients = ClientAuth::kRequired;
-  NameField user_field =
-      NameField::kNone;           // The part of a client's certificate that names its user.
+  // The part of a client's certificate that names its user.
+  NameField user_field = NameField::kNone;
   bool migrate = false;           // MIGRATE connects with TLS.
-  bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
+  bool between_nodes = false;     // This node connects to others with TLS, and requires it of them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
   // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone
   // identifies nodes.
@@ -49,8 +49,8 @@ class Store {
   // Loads the files and activates the result. Options without a server certificate turn TLS off. On
   // error, nothing changes.
   Status Configure(const ContextOptions& options, const Policy& policy) KIWI_EXCLUDES(load_mu_);
-  // Loads the files again if they have changed, if the last attempt failed, or if `always` is set.
-  // It logs the outcome. After a failure, the old certificates stay in force.
+  // Loads the files again if they have changed, if the last attempt failed, or if `always` is set,
+  // and logs the outcome. After a failure, the old certificates stay in use.
   void Refresh(bool always) KIWI_EXCLUDES(load_mu_);
 
   // Never returns null, and never waits for a file.

@@ -27,7 +27,7 @@ TEST(InputBuffer, KeepsBytesAndViewsWhenMoved) {
     std::string model;
     std::vector<Taken> taken;
     for (int step = 0; step < 2000; ++step) {
-      // A read, into the slab or into an own block, as a connection does it.
+      // Read into the slab or into a private block, as a connection would.
       const size_t n = random() % (random() % 10 == 0 ? 9000 : 100);
       if (model.size() <= kSlabCarryMax && random() % 4 != 0) {
         if (!slab.shared()) slab_used = 0;

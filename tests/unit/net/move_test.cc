@@ -1,4 +1,4 @@
-// Connections change their loop while their clients pipeline: every reply right, and in order.
+// Connections move between loops while their clients pipeline. Replies stay correct and in order.
 #include <atomic>
 #include <deque>
 #include <memory>
@@ -198,7 +198,8 @@ TEST(Move, ClosesDisconnectedPeersOnce) {
         EXPECT_EQ(client.Receive(5), "hello");
       }
     }  // the client is gone
-    // The last ones may be closed by the loops' end; a loop outlives those that may move to it.
+    // Stopping a loop may close the last connections. A loop must outlive those that may move to
+    // it.
     a.Stop();
     b.Stop();
   }

@@ -36,7 +36,7 @@ inline void OnLoop(Loop& loop, const std::function<void()>& fn) {
   ASSERT_EQ(done.get_future().wait_for(kPatience), std::future_status::ready);
 }
 
-// A blocking client end.
+// The client's end of a connection, with blocking I/O.
 class Client {
  public:
   explicit Client(int fd) : fd_(fd) {}
@@ -68,7 +68,7 @@ class Client {
     bytes.resize(have);
     return bytes;
   }
-  // 0: the end. -1: an error or the time-out.
+  // Returns 0 at the end of the input, and -1 after an error or a timeout.
   ssize_t ReadSome(char* to, size_t n) {
     pollfd p{fd_, POLLIN, 0};
     const auto timeout = std::chrono::duration_cast<std::chrono::milliseconds>(kPatience).count();
@@ -92,7 +92,7 @@ inline std::pair<Client, int> MakePair() {
   return {Client(fds[0]), fds[1]};
 }
 
-// Answers every line with itself, and remembers what happened.
+// Answers every line with itself, and records the callbacks.
 class LineEcho : public Connection::Handler {
  public:
   void OnInput(Connection& c) override {
