@@ -24,10 +24,10 @@ class Reader {
   const std::string& dir() const { return dir_; }
   const Manifest& manifest() const { return manifest_; }
   std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
-  // Returns the Raft metadata in the backup's first block, after checking them against the
-  // manifest.
+  // Returns the Raft metadata in the backup's first block, after checking it against the manifest.
   Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
-  // Visits the stored entries from `first` to `last` until `visit` returns an error. It skips gaps.
+  // Visits the stored entries from `first` to `last` until `visit` returns an error. Gaps are
+  // skipped.
   Status ForEachEntry(raft::LogIndex first, raft::LogIndex last,
                       FunctionRef<Status(const raft::Entry&)> visit) const;
 
@@ -41,7 +41,7 @@ class Reader {
   Manifest manifest_;
 };
 
-// Returns consecutive entries, and checks their cluster, indexes and terms.
+// Iterates over consecutive entries, and checks their cluster, indexes and terms.
 class EntryCursor {
  public:
   // The cursor begins after entry `index`, whose `term` is 0 if it is unknown. `archive` must
@@ -56,7 +56,8 @@ class EntryCursor {
 
  private:
   Status OpenFile();
-  // Reads the next frame of the open file. Decrypts it only if it contains the entry after index_..
+  // Reads the next frame of the open file. Decrypts it only if it contains the entry after
+  // `index_`.
   Status ReadFrame();
   Result<std::string> ReadBytes(uint64_t size);
 

@@ -21,8 +21,8 @@ namespace {
 constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
 constexpr char kBackupMarkName[] = "/backup-mark";
 constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
-// The archiver's position is saved only this often. An outdated one merely retains more entries
-// after a restart.
+// The archiver's position is saved only this often. If the saved position is stale after a restart,
+// the node merely retains more entries.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
 
 struct BackupMark {

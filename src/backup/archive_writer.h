@@ -1,5 +1,5 @@
-// Changes an archive. Each change is durable at return, and a crash at any moment leaves a valid
-// archive.
+// Writes to an archive. Each change is durable when its method returns, and a crash at any moment
+// leaves a valid archive.
 #pragma once
 
 #include <cstdint>
@@ -32,14 +32,14 @@ class Writer {
   // The position is stored only with the next frame or backup, because a power cut may still undo
   // entry `index`.
   void ContinueAt(raft::LogIndex index);
-  // Stores a result of EncodeFrame. Returns kMismatch unless it continues the history of the
-  // archive.
+  // Stores a frame from EncodeFrame. Returns kMismatch unless the frame directly follows the
+  // archive's last entry, in the same log history.
   Status Append(std::string_view bytes);
 
   // Returns the path at which the caller must store a durable backup before it calls AddBackup.
   std::string NewBackupPath() const;
   Status AddBackup(const Backup& backup);
-  // Removes the files that no restore to `unix_ms` or a later time needs.
+  // Removes the files that are not needed to restore to `unix_ms` or any later time.
   Status ExpireBefore(int64_t unix_ms);
 
  private:

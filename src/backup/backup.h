@@ -70,7 +70,7 @@ class BackupFetches {
   Clock* const clock_;
   Mutex mu_;
   std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // By client id.
-  keyspace::LazyFree lazy_free_;  // Closes readers in the background, because that may block.
+  keyspace::LazyFree lazy_free_;  // Closes readers in the background, because closing may block.
 };
 
 // A server's services for backups, the archive and encryption keys. Create them before the node

@@ -52,8 +52,8 @@ Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                 const Keys& keys);
 // Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
 Result<Frame> ParseFrame(std::string_view bytes);
-// Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was
-// altered.
+// Decrypts and decodes the entries, of which there is at least one. Returns kConfig if a key is
+// missing, and kCorruption if the frame was altered.
 Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys);
 
 }  // namespace kiwi::backup

@@ -17,7 +17,7 @@ struct KeyReport {
   std::string unneeded;  // The other keys of the key source, separated by commas.
 };
 
-// Moves all of a node's data to the first key of its key source. The class is thread-safe.
+// Re-encrypts all of a node's data with the first key of its key source. The class is thread-safe.
 //
 // datadir::DataLabel lists every key that the data may need, and the node starts only if it has all
 // of them. A rotation adds the new key to that list before using it, and removes the old keys only
@@ -27,10 +27,10 @@ class KeyRotation {
   // `engine` must outlive every call.
   explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
 
-  // Reloads the key source, and rewrites the data unless they need only its first key. Blocks as
-  // long as a checkpoint takes. A needed key that the source has lost stays in memory. Returns
-  // kConfig, and changes nothing, if the source fails. Returns kBusy if the caller should try
-  // again.
+  // Reloads the key source, and rewrites the data under its first key if they still need any other
+  // key. Blocks as long as a checkpoint takes. If a needed key is no longer in the source, the node
+  // keeps using its copy in memory. Returns kConfig, and changes nothing, if the source fails.
+  // Returns kBusy if the caller should try again.
   Result<KeyReport> Run();
 
  private:

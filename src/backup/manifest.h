@@ -72,7 +72,7 @@ Result<Manifest> DecodeManifest(std::string_view bytes);
 
 // Returns kNotFound if `dir` has no manifest.
 Result<Manifest> ReadManifest(const std::string& dir);
-// The manifest is durable at return. The caller must hold the directory's lock.
+// The manifest is durable when this returns. The caller must hold the directory's lock.
 Status WriteManifest(const std::string& dir, const Manifest& manifest);
 
 // Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.

@@ -207,7 +207,7 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
   image.unix_ms_ = UnixMs(time);
   if (source.keep_ttl) {
     // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset
-    // so that it stays put.
+    // so that the clock does not move, and keys keep their TTL.
     time.unix_offset_ms = clock->WallMs() - time.now_ms;
     image.name_ += " keep-ttl";
   }

@@ -22,8 +22,7 @@ struct RestoreSource {
   bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
 };
 
-// Holds restored data in memory. Only one thread may use it, so callers need not lock the
-// keyspace..
+// Holds restored data in memory. Only one thread may use it, so callers need not lock the keyspace.
 class Image {
  public:
   // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the
@@ -37,7 +36,7 @@ class Image {
   const datadir::CheckpointHost& host() const { return host_; }
   // Returns an identifier of the restored data. Two images with the same name hold the same data.
   const std::string& name() const { return name_; }
-  // Returns the time at which the source had these data.
+  // Returns the Unix time of the restored point.
   int64_t unix_ms() const { return unix_ms_; }
   // Returns database `index`, with its clock set to the time of the restored point.
   keyspace::Db db(int index) const;
@@ -48,7 +47,7 @@ class Image {
   void ForgetShard();
   // Converts a shard's data into an unsharded cluster with the keys that the shard owned.
   void MakeClone();
-  // Writes a backup under the current key, durably. It replaces the file at `path`.
+  // Durably replaces the file at `path` with a backup of the image, encrypted with the current key.
   Status Save(const std::string& path, const Keys& keys);
 
  private:

@@ -1,4 +1,5 @@
-# The simulator has its own, optimised copy of the migration's rules, with the planted bugs of cluster/shards/core/mutants.h.
+# The simulator has its own, optimised copy of the migration's rules, with the planted bugs of
+# cluster/shards/core/mutants.h.
 set(core ${PROJECT_SOURCE_DIR}/src/cluster/shards/core)
 add_library(kiwi_shard_simulation STATIC simulation.cc ${core}/migration.cc ${core}/slots.cc ${core}/state.cc)
 target_include_directories(kiwi_shard_simulation PRIVATE ${PROJECT_SOURCE_DIR}/tests)

@@ -121,7 +121,8 @@ void Simulation::Flush(ShardId id) {
   for (const auto& attempt : shard.attempts) attempt->changed.reset();
 }
 
-// Deletes garbage, and learns the synced slot map of some shard, as the directory passes it on.
+// Deletes garbage keys, and merges the synced slot map of a random shard, as the exchange of
+// directories would.
 void Simulation::Maintain(ShardId id, bool purges) {
   Replica next = At(id).now();
   for (int key = 0; purges && key < kKeys; ++key) {
@@ -191,7 +192,7 @@ void Simulation::Begin(const std::shared_ptr<Attempt>& attempt,
   }
 }
 
-// Sends the next key, or an unacknowledged chunk again, or ends the round.
+// Sends the next key. If none is left, resends an unacknowledged chunk or ends the round.
 void Simulation::Copy(const std::shared_ptr<Attempt>& attempt) {
   std::vector<Chunk>& chunks = attempt->chunks;
   auto chunk = std::ranges::find(chunks, false, &Chunk::acknowledged);
@@ -280,7 +281,7 @@ void Simulation::Inject(Fault fault, ShardId id) {
 }
 
 void Simulation::RunRandomly(int events) {
-  // Each run leaves out some faults, so that the others reach deeper.
+  // Each run disables a random subset of the faults, so that the others can lead to rarer states.
   const uint64_t enabled = random_.Next();
   const uint64_t pause = 4 + random_.Below(25);
   for (int i = 0; i < events && violation_.empty(); ++i) {

@@ -1,10 +1,12 @@
 // Runs the rules of cluster/shards/core/migration.h on three simulated shards, from a seed.
 //
-// A shard is one log, as Raft makes it look: entries apply in order, and a power cut loses those
-// that are not synced. Proposals are delayed or lost, messages also duplicated, and a deposed
-// leader may go on for a while. After each event, at most one shard may serve a slot, and it must
-// have every acknowledged write. At the end, without faults, each slot must be served, all
-// migrations must have ended, and no shard may keep foreign keys.
+// Each shard is modelled as a single log with Raft's guarantees: entries apply in order, and a
+// power cut loses those that are not synced. Proposals may be delayed or lost, messages may also be
+// duplicated, and a deposed leader may continue to act for a while.
+//
+// After each event, at most one shard may serve a slot, and that shard must have every acknowledged
+// write. At the end, once the faults have stopped, each slot must be served, all migrations must
+// have ended, and no shard may keep keys of slots that it does not own.
 #pragma once
 
 #include <array>
@@ -41,7 +43,7 @@ class Simulation {
  public:
   explicit Simulation(uint64_t seed);
 
-  // Asks for a migration of some slots, if the source has any.
+  // Requests a migration of random slots, if the source owns them.
   void Request(ShardId source, ShardId target);
   // Runs one event: a client's write, a leader's turn, or a delivery.
   void Advance();
@@ -72,7 +74,7 @@ class Simulation {
     uint64_t value = 0;
     bool acknowledged = false;
   };
-  // The memory of one leader about one migration.
+  // One leader's in-memory state for one migration.
   struct Attempt {
     Migration named;
     bool deposed = false;

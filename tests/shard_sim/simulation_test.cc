@@ -19,7 +19,8 @@ std::string ViolationOfSeed(uint64_t seed, int* activations) {
   return simulation.violation();
 }
 
-// Runs one migration, with a fault after `events` events. Returns false if it has ended before.
+// Runs one migration, with a fault after `events` events. Returns false if the migration had
+// already ended by then.
 bool RunWithFault(uint64_t seed, int events, Fault fault, ShardId shard) {
   Simulation simulation(seed);
   for (int i = 0; i < 100; ++i) simulation.Advance();  // Clients write some keys.

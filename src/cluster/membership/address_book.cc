@@ -231,8 +231,8 @@ void RemovalDetector::OnRefused(raft::NodeId by) {
     MutexLock lock(mu_);
     if (!refused_by_.contains(leader)) return;
   }
-  // Retire only if most peers refuse, or the own membership agrees: one peer may have been restored
-  // from old data.
+  // A single refusal is not enough, because that peer may have been restored from old data. Retire
+  // only if most peers refuse, or if this node's own membership confirms the removal.
   if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by);
 }
 

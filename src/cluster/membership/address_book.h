@@ -28,8 +28,7 @@ class AddressBook {
               Clock* clock);
 
   // Replaces the list of members. A leader notifies the nodes that are no longer in it. A node that
-  // was removed itself
-  // (`self_removed`) never tells others that they were removed.
+  // was itself removed (`self_removed`) never tells others that they were removed.
   void SetMembership(const raft::Membership& membership, bool self_removed) KIWI_EXCLUDES(mu_);
   // Disconnects from all members permanently.
   void Clear() KIWI_EXCLUDES(mu_);

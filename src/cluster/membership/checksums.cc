@@ -73,8 +73,8 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
 bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) const {
   return std::ranges::any_of(reports_, [&](const auto& known) {
     const ChecksumSample& theirs = known.second.report.samples.back();
-    // Require that both nodes have passed the later start index: a node that has not may still
-    // restart there itself.
+    // Both nodes must have applied the later of the two start indexes. A node that has not may yet
+    // restart its checksum at that index by itself.
     return IsWitness(known.first, now_ms) && theirs.since != latest.since &&
            std::max(theirs.since, latest.since) <= std::min(theirs.index, latest.index);
   });

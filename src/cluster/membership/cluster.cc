@@ -38,9 +38,9 @@ PeerLag LagTimes::LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms,
   MutexLock lock(mu_);
   raft::LogIndex has = peer.match;
   if (peer.match == 0) {
-    // The peer has acknowledged nothing to this leader, so estimate its log. That ends before the
-    // entry that the leader sends next, and no later than this node's log did when the peer fell
-    // silent.
+    // The peer has acknowledged nothing to this leader, so estimate the end of its log. It lies
+    // before the entry that the leader sends next, and no later than the end of this node's log
+    // when the peer fell silent.
     has = peer.next - 1;
     const auto silent = std::ranges::lower_bound(samples_, heard_ms, {}, &Sample::ms);
     if (heard_ms >= 0 && silent != samples_.end()) has = std::min(has, silent->index);

@@ -63,7 +63,7 @@ class Cluster {
 
   // Starts to exchange messages with other nodes. Call after the node's Start.
   Status Start();
-  // Makes all waiting calls return kAborted. Thread-safe; never waits.
+  // Makes all waiting calls fail. Thread-safe; never waits.
   void Interrupt() { stopping_ = true; }
   // Stops all threads. Call before the node's Stop.
   void Stop();

@@ -147,8 +147,8 @@ void ClusterConfig::ApplyIfAlone() {
     users_.NoteCaughtUp();
   }
   if (!alone || engine_.keyspace().slots().sharded()) {
-    // Enforce the configured default user until the cluster has one, or this node would let
-    // everybody do everything.
+    // Enforce the configured default user until the cluster has one, or this node would give every
+    // client full access.
     configured_users_.HoldDefault();
     return;
   }

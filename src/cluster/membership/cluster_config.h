@@ -4,15 +4,16 @@
 // A node without peers applies its configuration at every start. A new cluster takes the
 // configuration of its first leader. From then on only commands change the cluster's settings and
 // users, and a node whose configuration differs logs a warning. Applying the files instead would
-// revive a revoked user whenever a member starts with an old file. The only node of a shard counts
-// as having peers.
+// revive a revoked user whenever a member starts with an old file. In a sharded cluster, even a
+// shard's only node counts as having peers.
 //
 // If a cluster starts empty with several nodes, its first leader's first entry holds the settings
 // and users, so no request runs under the defaults. Any other new cluster has settings from the
 // start, but may lack users.
 //
-// To compare, a node first passes a read barrier, so that it has all acknowledged changes. If the
-// cluster has no users yet, the leader proposes its own, and every node passes the barrier again.
+// To compare its configuration with the cluster's, a node first passes a read barrier, so that it
+// has all acknowledged changes. If the cluster has no users yet, the leader proposes its own, and
+// every node passes the barrier again.
 #pragma once
 
 #include <atomic>
@@ -63,8 +64,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   void ReadRefused() override { step_ = Step::kAsk; }
 
   std::vector<std::string> FirstUsersCommand() const;
-  // Presumes the newest users in the log, or else the configured ones. A node under repair keeps
-  // its previous users.
+  // Chooses the users that authenticate clients until the node has caught up: the newest ones in
+  // the log, or else the configured ones. A node under repair keeps its previous users.
   Status PresumeNewestUsers();
   void ApplySettings();
   void ApplyUsers();
@@ -82,8 +83,8 @@ class ClusterConfig final : private raft::ReadWaiter {
 };
 
 // Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a
-// transaction can contain it. Returns nothing for other calls, and for `databases`, on which the
-// transaction's other commands depend.
+// transaction can contain it. Returns an empty vector for any other command, and for the setting
+// `databases`, because the transaction's other commands depend on it.
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args);
 
 }  // namespace kiwi::membership

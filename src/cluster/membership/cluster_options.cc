@@ -29,8 +29,8 @@ Status RefuseItem(std::string_view what, std::string_view why) {
   return {StatusCode::kConfig, fmt::format("\"{}\" {}", what, why)};
 }
 
-// Parses host:port, and refuses wildcard hosts. Errors quote `whole`, the list item of which `text`
-// is the end.
+// Parses host:port, and refuses wildcard hosts. `text` is the last part of the list item `whole`,
+// which errors quote.
 Result<Address> ParseReachable(std::string_view text, std::string_view whole) {
   Result<Address> address = ParseAddress(text);
   if (!address.ok()) return RefuseItem(whole, "is not host:port with a port from 1 to 65535");
@@ -58,7 +58,7 @@ Result<Address> ParseContact(std::string_view text) {
   return ParseReachable(text, text);
 }
 
-// Parses a list that is separated by commas.
+// Parses a comma-separated list.
 template <typename Item>
 Result<std::vector<Item>> ParseList(std::string_view text,
                                     Result<Item> (*parse)(std::string_view)) {
@@ -234,7 +234,7 @@ bool IsLocalAddress(const net::SocketAddress& address) {
   return bound;
 }
 
-// Returns true if a listener on `bind`, a word of the options bind or raft.bind, accepts
+// Returns true if a listener on `bind`, one address of the option bind or raft.bind, accepts
 // connections to the numeric address `host`.
 bool AcceptsAt(std::string bind, const std::string& host) {
   if (bind.starts_with('-')) bind.erase(0, 1);

@@ -66,8 +66,8 @@ Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 // Returns the member record that this node announces. `port` and `tls_port` are its ports for
 // clients. The id comes from the configuration, not from the data directory.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
-// Returns the nodes that an uninitialized node asks to admit it. The hosts of a NodeSet are left
-// out: they change at run time.
+// Returns the nodes that an uninitialized node contacts in order to join. The hosts of a NodeSet
+// are left out, because they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
 // Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is
 // another node's.
@@ -76,7 +76,7 @@ Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
 struct NodeSetOptions {
   std::string host_pattern;  // empty if the node belongs to no set
   std::string size_file;
-  size_t size = 0;  // at start
+  size_t size = 0;  // the size when the node started
 };
 
 // Reads the number of nodes from raft.size-file. Returns kConfig unless it is from 3 to
@@ -127,9 +127,9 @@ Result<ClusterOptions> MakeClusterOptions(const MemberOptions& o, const raft::Me
 // stored membership.
 void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster);
 
-// Logs a warning for each announced host at which this node does not listen. `client_binds` is the
-// option bind. Does not wait for lookups, so warnings may follow for as long as the resolver
-// exists.
+// Logs a warning for each announced host at which this node does not listen. `client_binds` holds
+// the addresses of the option `bind`. Does not wait for lookups, so warnings may follow for as long
+// as the resolver exists.
 void WarnIfNotListening(const ClusterOptions& cluster, const std::vector<std::string>& client_binds,
                         net::Resolver* resolver);
 

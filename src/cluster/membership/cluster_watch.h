@@ -62,8 +62,8 @@ class ClusterWatch {
   replicas::ReplicationFeed* const feed_;
   IdentityService* const identity_;
   const LocalNode own_;
-  // Held while CountReplicas runs, so that its result for an old minimum cannot overwrite that for
-  // a newer one.
+  // Held while CountReplicas runs, so that a result for an old minimum cannot overwrite the result
+  // for a newer one.
   Mutex replicas_mu_;
   int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
   // Only HandOverShard uses these two fields. The time is monotonic.

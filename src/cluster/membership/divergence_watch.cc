@@ -148,8 +148,9 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
 }
 
 // Tells Raft whether this node may campaign. A node that has diverged, or cannot serve its shard,
-// should not lead. But if it has the longest log, no other node can win. So it campaigns after a
-// long time without a leader, and hands over once its log is replicated.
+// should not lead. But if it has the longest log, no other node can win. So such a node does
+// campaign after a long time without a leader, and hands the leadership over once its log is
+// replicated.
 void DivergenceWatch::UpdateTrust(int64_t now_ms) {
   using raft::StateTrust;
   raft::Node& node = own_.node();

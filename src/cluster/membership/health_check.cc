@@ -15,7 +15,7 @@ constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
 constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
 constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-// A lease renewal signals nothing, so waits poll.
+// Waits must poll, because nothing notifies them when the leader's lease is renewed.
 constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
@@ -56,7 +56,7 @@ std::string HealthCheck::FindLocalFault() const {
            "elect a leader that repairs it";
   }
   if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
-  // Low disk space alone is no fault: the node must stay in service, so that clients can delete
+  // Low disk space alone is not a fault: the node must stay in service, so that clients can delete
   // keys.
   if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
   if (const int64_t age_ns = node.log_writer().sync_age_ns(); age_ns > kStuckSyncNs) {

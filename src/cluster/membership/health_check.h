@@ -1,11 +1,10 @@
 // Decides whether this node can serve reads and writes now. /health shows the result.
 //
 // - Reads work if a linearizable read that began within the last second has succeeded. On a
-// follower
-//   that takes a round trip to the leader. A leader needs its lease, or the answers of a majority.
+//   follower that takes a round trip to the leader. A leader needs its lease, or the answers of a
+//   majority.
 // - Writes work if this node's disk accepts them. A leader must also be committing entries. A
-// follower
-//   asks the leader, over the stream that carries its forwarded writes.
+//   follower asks the leader, over the stream that carries its forwarded writes.
 //
 // The check sends messages only on demand, and never writes to the log.
 #pragma once
@@ -34,10 +33,10 @@ class HealthCheck {
   // Describes why this node accepts no writes, as far as it knows without asking others, or returns
   // an empty string. On the leader this includes writes that do not commit. Never waits.
   std::string FindLocalFault() const KIWI_EXCLUDES(mu_);
-  // Returns true if this node knows a leader, has caught up with it once, and counts towards a
-  // majority. /readyz shows the result. Unlike FindFault, it ignores later lag, because load must
-  // not take all followers out of service. It waits for at most 50 ms, and does so at most four
-  // times per second.
+  // Returns true if this node knows a leader, has caught up with it once, and is a voter, or a
+  // learner that raft.replication-factor keeps from voting. /readyz shows the result. Unlike
+  // FindFault, it ignores later lag, because load must not take all followers out of service. It
+  // waits for at most 50 ms, and does so at most four times per second.
   bool IsReady() KIWI_EXCLUDES(mu_);
   // Measures how long commits have stalled. Call a few times per second on the leader.
   void ObserveCommits(const raft::NodeStatus& status) KIWI_EXCLUDES(mu_);
@@ -74,8 +73,8 @@ class HealthCheck {
   std::atomic<int64_t> unready_ns_{kNever};  // Monotonic time at which IsReady last found a fault.
   mutable Mutex mu_;
   int64_t asked_ns_ KIWI_GUARDED_BY(mu_) = kNever;
-  // The commit index while later entries are uncommitted, or else 0, and the time at which that
-  // value last changed.
+  // The commit index if there are uncommitted entries after it, and otherwise 0. The time is that
+  // of the last change of this value.
   raft::LogIndex stalled_commit_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stalled_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };

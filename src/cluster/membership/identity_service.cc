@@ -1,3 +1,17 @@
+// A node becomes a member by storing a join token and then restarting. While the node is
+// uninitialized, Maintain keeps posting Enter to the admin thread. Enter surveys the node's
+// contacts, and gets a token in one of three ways:
+//
+// - A contact offers a bootstrap record that includes this node (TakeRecordOf).
+// - The leader of a running cluster admits this node as a learner (AskForToken, Admit).
+// - This node bootstraps a new cluster, and delivers the record to all initial members (Bootstrap).
+//
+// All three end in Take, as do the tokens that arrive in an Adopt request. Take checks the token
+// against the configuration of the next start, stores it, and restarts the process.
+//
+// A member instead greets the members that it is not connected to (Greet). Their replies are one
+// way in which it learns that a recovery has replaced its generation, and it then fences its own
+// disk (Meet).
 #include "cluster/membership/identity_service.h"
 
 #include <algorithm>
@@ -41,8 +55,8 @@ Result<std::string> AsReply(const Status& status) {
   return status;
 }
 
-// Returns the request's name in the audit log, or "" if it is not audited: routine requests and
-// later file pieces.
+// Returns the request's name in the audit log, or "" if it is not audited. Routine requests are
+// not, and neither are the pieces of a file after the first.
 std::string_view AuditedName(const identity::Request& request) {
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return read->offset == 0 ? "read-data" : "";
@@ -250,8 +264,8 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // Start accepting clients before replying: a caller that sees data in this view reports that
-    // the node serves.
+    // Start accepting clients before replying, because a caller that sees data in this view will
+    // report that the node is serving.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
@@ -312,8 +326,8 @@ Status IdentityService::TakeRecordOf(const Address& initial_member) {
   return {StatusCode::kBusy, initial_member.ToString() + " no longer offers its bootstrap record"};
 }
 
-// Asks the leader to admit this node. That changes the membership, so first check that this node
-// could restart.
+// Asks the leader to admit this node. Admission changes the membership, so this first checks that
+// the node would be able to restart.
 Status IdentityService::AskForToken(NodeView self, const Address& leader) {
   MutexLock lock(ask_mu_);
   if (restarting_) return Restarting();

@@ -28,7 +28,7 @@ struct NextStart {
   std::shared_ptr<const storage::Keyring> keys;
 };
 
-// Thread-safe. Every node has one, also without a raft.port.
+// Thread-safe. Every node has this service, even without a raft.port.
 class IdentityService final : private raft::Callee, private identity::Nodes {
  public:
   // `audit` must outlive the object. Create it before the transport starts, and destroy it after
@@ -74,9 +74,9 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Status Create(std::vector<Address> others);
   // Makes this uninitialized node a member of the contacts' cluster. Tries for 20 s.
   Status Join(const std::vector<Address>& contacts);
-  // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If
-  // no node answers there, the member becomes a learner without a disk. Port 0 stands for the
-  // member's current address.
+  // Makes the node at `address` the member `id`, and fences the member's old disk. If no node
+  // answers there, the member becomes a learner without a disk. Port 0 stands for the member's
+  // current address.
   Status Replace(raft::NodeId id, Address address);
 
  private:
@@ -115,16 +115,16 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
-  bool seeks_token_ =
-      false;  // The node started uninitialized, and needs no operator to become a member.
+  // The node started uninitialized, and can become a member without an operator.
+  bool seeks_token_ = false;
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
-  // The disk has an identity::JoinToken, which makes the node a member at its restart.
+  // The node has accepted a join token, and becomes a member when it restarts.
   std::atomic<bool> restarting_{false};
 
-  // Held from a request for a join token until the token is taken, because a second admission would
-  // invalidate the first.
+  // Held from requesting a join token until accepting it, because a second admission would
+  // invalidate the first token.
   Mutex ask_mu_;
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
   mutable Mutex mu_;

@@ -19,7 +19,7 @@ struct LocalNode {
   Clock* clock = nullptr;
 
   raft::Node& node() const { return engine->node(); }
-  // Returns true while the server shuts down.
+  // Returns true while the server is shutting down.
   bool draining() const { return dispatcher->draining(); }
   // Permanently ends this node's part in its cluster. Never waits.
   void Retire() const {

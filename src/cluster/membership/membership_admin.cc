@@ -126,8 +126,8 @@ Status MembershipAdmin::SetAddress(uint64_t id, const Address& raft) {
 }
 
 Result<std::string> MembershipAdmin::Call(std::string_view request) {
-  // A node with a raft.port accepts these requests only on that port, where the caller must prove
-  // raft.secret.
+  // A node with a raft.port accepts these requests only on that port, where the caller must
+  // authenticate with raft.secret.
   if (local_.cluster != nullptr) return Invalid("this node takes such requests on its raft.port");
   const std::optional<identity::Request> decoded = Decode<identity::Request>(request);
   if (!decoded) return Invalid("the request is malformed");

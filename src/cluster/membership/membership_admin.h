@@ -17,8 +17,8 @@ struct MemberReport {
   Address client;
   std::string role;        // "leader", "voter" or "learner".
   bool connected = false;  // Always true for this node itself.
-  int64_t last_contact_ms =
-      -1;  // The time since its last message: 0 for this node, and -1 if unknown.
+  // The time since the member's last message: 0 for this node, and -1 if unknown.
+  int64_t last_contact_ms = -1;
   // Only the leader knows the following fields. Elsewhere they are empty or -1.
   std::string state;  // "probe", "replicate" or "snapshot".
   int64_t match = -1;
@@ -71,7 +71,7 @@ class MembershipAdmin {
   // another node leads.
   Status TransferLeader(uint64_t id);
   // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node
-  // announces its address.
+  // announces its client address itself.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);
   // `force` allows a change that stalls the cluster for a while, but never one that leaves no
   // reachable majority.

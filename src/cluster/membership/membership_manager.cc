@@ -45,8 +45,8 @@ raft::ConfChange OneStep(raft::ConfChangeType type, const raft::Member& member) 
   return change;
 }
 
-// Returns the record that a node has reported. If it has no TCP port for clients, the client
-// address is taken from `known`, because an operator may have set it.
+// Returns the record that a node has reported about itself. If that has no TCP port for clients,
+// the client address is taken from `known`, because an operator may have set it.
 raft::Member Merged(const raft::Member& known, raft::Member reported) {
   if (reported.ClientPort(false) == 0) {
     reported.client_host = known.client_host;
@@ -152,7 +152,7 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
 
 // Removes a member only if it is both beyond raft.size-file and silent. Neither is enough alone: a
 // silent member may be restarting, and this node's copy of the file may be stale. Removing a silent
-// member cannot cost the majority.
+// member cannot cause a quorum loss.
 void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;

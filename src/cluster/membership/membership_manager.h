@@ -38,9 +38,9 @@ class MembershipManager {
   // waits.
   void Maintain(const raft::NodeStatus& status);
 
-  // The following methods wait until this node has applied the change. They return kNotLeader
-  // on a follower, kBusy while another change is in progress, and kUnknownOutcome if the outcome is
-  // unknown.
+  // The following methods wait until this node has applied the change. They return kNotLeader on a
+  // follower, kBusy while another change is in progress, and kUnknownOutcome if the change was
+  // proposed but not confirmed.
 
   // Adds a learner that is not bound to a disk yet. An uninitialized node at its address then asks
   // to take this place.

@@ -87,8 +87,8 @@ commands::ClusterState Roster::Describe() const {
                         [id](const commands::ClusterNode& n) { return n.node == id; });
   };
   if (local_.cluster != nullptr) {
-    const int64_t now_ms =
-        SystemClock().MonotonicNs() / 1'000'000;  // The transport uses this clock.
+    // The transport's timestamps come from the system clock.
+    const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
     for (const raft::PeerLinkStats& link : local_.cluster->transport().stats()) {
       cluster.messages_sent += link.messages_sent;
       cluster.messages_received += link.messages_received;

@@ -585,8 +585,8 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-// Calls `read` with database 0 while the slot's stripe is held, unless this shard does not own the
-// slot. A script that runs from the log (no ctx.server) already holds all stripes.
+// Calls `read` with database 0 while the slot's stripe is held. Does nothing if this shard does not
+// own the slot. A script that runs from the log (no ctx.server) already holds all stripes.
 void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read) {
   const auto read_visible = [&](keyspace::Db& db) {
     if (!ctx.keyspace.slots().hides(slot)) read(db);

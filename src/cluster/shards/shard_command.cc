@@ -44,7 +44,7 @@ shards::DirectoryService* RequireDirectory(Context& ctx) {
   return nullptr;
 }
 
-// Has shard 1 carry out the operator's request, and replies with OK or the error.
+// Sends the operator's request to shard 1, and replies with OK or the error.
 void SubmitOrder(Context& ctx, const shards::ShardOrder& order) {
   if (shards::DirectoryService* const shards = RequireDirectory(ctx))
     ReplyShardStatus(ctx.reply, shards->Order(order).status());

@@ -120,8 +120,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
 }
 
 Status Sharding::Start() {
-  KIWI_RETURN_IF_ERROR(
-      agent_.Start());  // Even an uninitialized node needs the agent, to be a spare.
+  // Even an uninitialized node runs the agent, because it may serve as a spare.
+  KIWI_RETURN_IF_ERROR(agent_.Start());
   KIWI_RETURN_IF_ERROR(directory_.Start());
   if (sharded()) KIWI_RETURN_IF_ERROR(StartServices());
   return check_in_.Start(identity_.View().peers.bootstrap);

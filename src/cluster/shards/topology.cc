@@ -81,8 +81,8 @@ ClusterState DescribeOtherShard(const shards::ShardInfo& info, const shards::Sha
   return cluster;
 }
 
-// Shows some node as the master if the leader or its address is unknown. That node then redirects
-// the clients.
+// Presents another node as the master if the leader or its address is unknown. That node then
+// redirects the clients.
 void EnsureMaster(ClusterState& cluster) {
   if (cluster.leader() != nullptr && cluster.leader()->reachable()) return;
   const auto merit = [](const ClusterNode& node) {

@@ -40,8 +40,8 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
-  // The planner counts all data of an evicting node as free room, so require that at least half
-  // of the data is evictable. A few keys with a TTL are not enough.
+  // The planner counts all data of an evicting node as free space, so require that at least half of
+  // the data is evictable. A few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
   // Followers measure their slots too, because they may become the leader before the next Refresh.
   std::vector<uint64_t> slot_bytes;
@@ -212,8 +212,8 @@ Status BalancerAgent::CarryOut(const Action& action) {
       return admin.AddNode(local_.node->membership().last_id + 1,
                            {action.spare.host, action.spare.port}, {});
     case ActionKind::kPromote:
-      // Force the promotion, because it exceeds raft.replication-factor by one voter until the old
-      // voter is removed.
+      // Force the promotion: until the old voter is removed, the shard has one voter more than
+      // raft.replication-factor allows.
       KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.node));
       return admin.PromoteNode(action.node, /*force=*/true);
     case ActionKind::kRemove:

@@ -22,7 +22,7 @@
 
 namespace kiwi::shards {
 
-// Converts a leader's status of another member into the form that its report carries.
+// Converts the leader's view of another member into the form that its report carries.
 FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
 
 // Measures this node's vitals, and the sizes of its slots. Refresh does all work that may block, so
@@ -49,8 +49,9 @@ class VitalsMeter {
   const LocalShard local_;
   membership::MembershipAdmin& membership_;
   const std::function<Vitals()> measure_machine_;
-  // Used only by Refresh: the number and total duration of log syncs when the last new sync was
-  // seen, that time, and the mean duration of the syncs that were new then.
+  // Only Refresh uses these fields, and updates them when it sees new syncs of the log: the total
+  // number and duration of all syncs, the time of that update, and the mean duration of the new
+  // syncs.
   uint64_t syncs_ = 0;
   uint64_t syncs_ns_ = 0;
   int64_t synced_at_ns_ = 0;

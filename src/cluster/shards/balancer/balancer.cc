@@ -114,8 +114,8 @@ Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> ta
   };
 }
 
-// Asks each spare for its state, and tells each node with a health score below 100 that score, for
-// its metrics.
+// Asks each spare for its state. Also sends each node its health score if that is below 100, so
+// that the node can show it in its metrics.
 void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards) {
   tenure_.polled_ms = snapshot.now_ms;
   const std::vector<Spare>& spares = snapshot.directory.spares;
@@ -157,7 +157,7 @@ void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shard
       !decision.obstacle.empty()) {
     KIWI_LOG(kInfo, "the balancer waits reason=\"{}\"", decision.obstacle);
   }
-  // An operator may have turned the balancer off while it waited for sizes.
+  // An operator may have turned the balancer off while Decide was fetching slot sizes.
   if (decision.action && local_.store->state()->directory.balancing) Begin(*decision.action);
 }
 

@@ -114,7 +114,7 @@ class Balancer {
     int64_t planned_ms = kLongAgoMs;
     int64_t polled_ms = kLongAgoMs;
     bool acting = false;
-    std::string obstacle;  // The reason for waiting that was last logged.
+    std::string obstacle;  // The last obstacle that was logged.
   };
   struct Counts {
     std::atomic<uint64_t> succeeded{0};

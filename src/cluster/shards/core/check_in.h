@@ -1,14 +1,16 @@
 // The rules, without I/O, that keep an older copy of a shard from serving.
 //
 // A shard cannot tell from its own disks whether they were rolled back or copied. So after a cold
-// start it checks in: its leader presents its Standing to the leader of another shard, its witness,
-// and serves once the witness has confirmed it. The witness has logged the shard's generation,
+// start, in which all of its nodes were down at once, it checks in: its leader presents a
+// description of the shard (Standing) to the leader of another shard, its witness, and serves once
+// the witness has confirmed it. The witness can judge because it has logged the shard's generation,
 // members, slots and version of the users. A serving node vouches for the other members of its
 // shard, so a shard that keeps running needs no witness.
 //
 // A running shard keeps checking in, and asks all other shards in turn while its witness is silent.
 // Each shard that is asked also checks itself against the Standing that it receives. Any shard that
-// learns that it lacks something stops serving, until `kiwi-ctl recover` (generation.h).
+// learns that it has lost a change stops serving until an operator runs `kiwi-ctl recover`
+// (generation.h).
 #pragma once
 
 #include <cstdint>
@@ -34,9 +36,9 @@ struct Standing {
   uint64_t cluster_id = 0;
   ShardInfo shard;  // The entry that the directory should have for this shard.
   ShardState state;
-  uint64_t node = 0;  // The leader.
+  uint64_t node = 0;  // The leader's node id.
   uint64_t run = 0;   // Random for each start of the leader's process.
-  bool cold = false;  // The leader does not serve yet.
+  bool cold = false;  // The leader has not checked in yet, so it does not serve.
 
   bool HasWitness(ShardId id) const { return WitnessOf(shard.id, state.directory) == id; }
   bool Valid() const { return shard.id != kNoShard && shard.FindNode(node) != nullptr; }
@@ -59,11 +61,13 @@ struct ShardView {
   }
 };
 
-// Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if
-// `subject` is confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may
-// itself be an older copy, so it confirms only the shard that is its witness. Take the Standing
-// `subject` no earlier than `knower`, or it may look outdated. Before `subject` serves, its witness
-// must log UpdateShard, and `subject` must take any newer users from the witness.
+// Checks the shard `subject` against what another shard, `knower`, has logged about it. Returns
+// kServing if `subject` is confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold
+// `knower` may itself be an older copy, so it confirms only the shard that is its witness.
+//
+// `subject` must be captured no earlier than `knower`, or it may look outdated. Before `subject`
+// serves, its witness must log UpdateShard, and `subject` must take any newer users from the
+// witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.

@@ -77,8 +77,9 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
   // after an interrupted removal. Otherwise that shard would never replace its copy.
   const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
                         change.directory.shards != own.shards;
-  // Leave out arriving slots: a migration's target must learn of the commit only through kActivate.
-  // Until the witness has logged the commit, a recovery of the source may undo it.
+  // Do not adopt the new owner of slots that this shard is importing: a migration's target must
+  // learn of the commit only through kActivate. Until the witness has logged the commit, a recovery
+  // of the source may undo it.
   SlotMap slots = own.slots;
   const SlotSet arriving = state.Arriving();
   for (const SlotMap::Run& run : change.directory.slots.runs()) {

@@ -1,14 +1,15 @@
 // Pure functions by which a shard's log changes the directory, or its copy of it.
 //
-// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), bootstraps a
-// Raft cluster of uninitialized nodes under that number, and then lists it (ListShard). An unlisted
-// shard neither serves nor gets slots, so the steps may be interrupted anywhere, and repeated.
+// Adding a shard takes two log entries. Shard 1 reserves a shard id (ReserveShardId), bootstraps
+// the new shard on uninitialized nodes under that id, and then lists it in the directory
+// (ListShard). An unlisted shard neither serves nor gets slots, so the steps may be interrupted
+// anywhere, and repeated.
 //
 // Removing a shard takes two entries too. First the shard drops itself from its own copy of the
 // directory (ForgetShard), which it does only while it has no slots and no migrations. From then on
 // it refuses imports. Shard 1 then unlists it, unless the directory has changed meanwhile, because
 // a newer directory makes the shard accept imports again. If the shard is dead, all other shards
-// log ForgetShard instead, and so begin no migration to it.
+// log ForgetShard instead, so that none of them begins a migration to it.
 #pragma once
 
 #include <cstdint>
@@ -54,7 +55,7 @@ struct ForgetShard {
   static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
 };
 
-// Gives the slots of a recovered shard a new epoch. Takes effect once after each recovery
+// Gives the slots of a recovered shard a new epoch. It takes effect only once per recovery
 // (generation.h).
 struct SettleSlots {
   static auto Fields(auto&) { return std::tie(); }
@@ -125,8 +126,8 @@ using DirectoryChange =
                  ListShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare, UpdateSpare,
                  UnlistSpare, SettleSlots>;
 
-// Applies the change, which may be a repeated or late one. Returns kBusy if a later attempt may
-// succeed, and kInvalidArgument if none will. An error leaves the state unchanged.
+// Applies the change. It is safe to apply a duplicate or delayed one. Returns kBusy if a later
+// attempt may succeed, and kInvalidArgument if none will. An error leaves the state unchanged.
 Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change);
 
 }  // namespace kiwi::shards

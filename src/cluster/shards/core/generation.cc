@@ -26,9 +26,9 @@ Status CheckAnswers(const GenerationStart& start, std::span<const ShardState> an
   return {};
 }
 
-// Ends an open import after a recovery, unless it is kReady. A ready import may be the only copy,
-// because the source's log may hold a commit that no node has applied. So only the source ends it,
-// in response to kInquire.
+// Ends an unfinished import after a recovery, unless it is kReady. A ready import may hold the only
+// copy of its keys, because the source's log may contain a commit that no node has applied yet. So
+// only the source can end such an import, which it does in response to kInquire.
 void EndImport(const ShardState& state, Migration& import) {
   if (state.owned.Overlaps(import.slots)) {
     import.phase = Phase::kSucceeded;

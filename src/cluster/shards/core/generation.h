@@ -8,13 +8,14 @@
 //
 // A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
 // once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
-// an epoch above all earlier ones (SettleSlots). Any shard that still claims one of them is then
-// behind.
+// an epoch above all earlier ones (SettleSlots). Any other shard that still claims one of these
+// slots then sees that it is out of date, and needs recovery itself.
 //
-// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the
-// intact node with the highest ShardView::users_version (identity::ReadShared), and the commands
-// install it unless the data have a newer one. So old passwords never come back. Only shard 1
-// accepts further changes of users, and passes them on.
+// A recovery keeps the newest version of the users, functions and settings, so that old passwords
+// never come back. `kiwi-ctl recover` reads that version from the intact node with the highest
+// ShardView::users_version (identity::ReadShared), and the bootstrap record's commands install it
+// unless the recovered data have a newer one. Only shard 1 accepts further changes of users, and
+// passes them on.
 #pragma once
 
 #include <cstdint>
@@ -41,14 +42,14 @@ struct GenerationStart {
   ShardId id = kNoShard;
   Directory directory;             // Determines which slots the shard owns.
   std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
-  SharedCopy users;                // Not encoded; a separate command installs them.
+  SharedCopy users;                // Not encoded: a separate command installs the users.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
   static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
 };
 
-// Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node`
-// 0 the group itself.
+// Returns the 40 hexadecimal digits by which Redis clients know `node` or, with kNoNode, the shard
+// itself. `group` is the shard's membership.
 std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::kNoNode);
 // Builds the directory entry of the shard with this membership. Leaves users_version at 0.
 ShardInfo DescribeShard(const raft::Membership& group);
@@ -59,11 +60,13 @@ ShardInfo DescribeShard(const raft::Membership& group);
 Directory NewestDirectory(std::span<const ShardState> states);
 
 // Plans the state with which a recovered shard starts. `group` is its new membership. `answering`
-// has the states of this shard's nodes and of shards with a leader, ordered by shard. `stored` has
-// states that may be stale. The caller fills in GenerationStart::users.
+// holds the states reported by this shard's nodes and by the other shards that have a leader,
+// ordered by shard. `stored` holds further states, which may be stale. The caller fills in
+// GenerationStart::users.
 //
-// Returns kInvalidArgument unless shard 1 answers or, to recover shard 1, all other shards do.
-// Shards named in `lost` need not answer.
+// Returns kInvalidArgument if a required shard is missing from `answering`. Recovering shard 1
+// requires all other shards, and recovering any other shard requires shard 1. Shards named in
+// `lost` are never required.
 Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> answering,
                                        std::span<const ShardState> stored,

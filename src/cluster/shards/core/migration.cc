@@ -179,8 +179,8 @@ Status Activate(ShardState& state, Migration& migration, const Migration& commit
   if (migration.phase == Phase::kSucceeded) return {};
   if (migration.phase != Phase::kReady) return Refuse("the target has lost its copy of the slots");
   // Wait until this shard's clock reaches the time of the commit, so that a key that expired on the
-  // source does not reappear here. Do not wait if it is behind by kWaitMsMax or more: a clock was
-  // then changed, and the slots would stay unavailable for too long.
+  // source does not reappear here. Do not wait if the clock lags by kWaitMsMax or more: in that
+  // case someone has changed a clock, and the slots would stay unavailable for too long.
   constexpr int64_t kWaitMsMax = 1000;
   if (moment.unix_ms < committed.updated_unix_ms &&
       moment.unix_ms + kWaitMsMax > committed.updated_unix_ms)

@@ -5,19 +5,21 @@
 //   kQueued
 //   kCopying     -- kBegin -------------->  kCopying    stores the keys, hidden from clients
 //                -- kChunk, kChunk, ... ->
-//   kFrozen      -- kChunk, ..., kReady ->  kReady      may no longer give up by itself
+//   kFrozen      -- kChunk, ..., kReady ->  kReady      can no longer abort by itself
 //   kCommitted   -- kWitness --> the source's witness (check_in.h)
 //                -- kActivate ----------->  kSucceeded  serves the slots
 //   kSucceeded
 //
-// The source's commit is the only decision; the witness notices if the source ever forgets it.
-// Until the commit the source can abort instead, and whichever comes first in its log counts:
+// The outcome is decided in one place, the source's log. The witness records the commit, so that it
+// notices if the source ever loses that entry. Until the commit the source can abort instead, and
+// whichever of the two comes first in its log wins:
 //
 //   kAborting    -- kDrop --------------->  kFailed     deletes its copy
 //   kFailed
 //
 // Every step is a log command that checks the current phase, so repeated and late steps do nothing.
 // A shard acts on a step of the other shard only after a majority has synced that step.
+// migration/README.md follows one migration through a failure.
 #pragma once
 
 #include <cstdint>
@@ -41,7 +43,7 @@ enum class StepKind : uint8_t {
   kAbort = 5,
   kFinish = 6,   // The target has learned the outcome.
   kCancel = 7,   // Aborts all undecided migrations.
-  kInquire = 8,  // A ready target asks for the outcome, in case either side has lost log.
+  kInquire = 8,  // A ready target asks for the outcome, in case a side has lost log entries.
   // These steps go into the target's log.
   kBegin = 16,
   kChunk = 17,
@@ -56,7 +58,7 @@ enum class StepKind : uint8_t {
 struct Step {
   StepKind kind = StepKind::kEnqueue;
   // Names the migration. Some steps read further fields:
-  // - `chunks` is the number of chunks before a kChunk or a kReady;
+  // - `chunks` is the number of chunks that precede a kChunk or a kReady;
   // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
   // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has
   // refused.
@@ -81,11 +83,11 @@ struct Moment {
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
-// Sets an export whose outcome the source has lost to kCommitted or kAborting, by who owns its
-// slots in `slots`.
+// Reconstructs the outcome of an export after the source has lost it: kCommitted if `slots` shows
+// the target as the owner of the migrated slots, and otherwise kAborting.
 void InferOutcome(const SlotMap& slots, Migration& migration);
 
-// Returns the record of the migration in `list`, or null.
+// Returns the record in `list` of the same migration as `wanted`, or null.
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted);
 // Returns the export that the source works on or starts next, or null.
 const Migration* CurrentExport(const ShardState& state);
@@ -109,7 +111,8 @@ class ExportDriver {
     Step step = {};
   };
 
-  // `migration` is the record that this node has applied. Returns nullopt once it has ended.
+  // Returns the next action, or nullopt once the migration has ended. `migration` is its record as
+  // this node has applied it.
   std::optional<Action> Next(const Migration& migration) const;
   // Records the result of the last action. kInvalidArgument means a refusal; after other errors the
   // action may have taken effect. `chunks` is the number of chunks that the target has acknowledged

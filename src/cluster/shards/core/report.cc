@@ -47,8 +47,8 @@ uint64_t TableDigest(std::vector<ShardSummary> table) {
 
 namespace {
 
-// A node fetches the key and byte counts of all shards at this interval times the number of shards,
-// so that its traffic does not grow with the cluster.
+// A node fetches the key and byte counts of all shards once per period. The period is this long for
+// each shard in the directory, so that a node's traffic does not grow with the cluster.
 constexpr int64_t kSizesPeriodMsPerShard = 100;
 
 ShardSummary SummaryOf(const Report& leader) {

@@ -1,14 +1,16 @@
 // Reports between shards, and the rules for exchanging them, without I/O.
 //
-// Each node reports to one leader, called the hub, once a second and at once after a change. It
-// gets the hub's table of leaders in return. Reports keep the directory up to date, tell who leads
-// each shard, and supply the balancer with measurements.
+// Each node sends a report to one leader, called the hub, once a second and immediately after a
+// change. The reply holds the hub's table of leaders. Reports keep the directory up to date, tell
+// who leads each shard, and supply the balancer with measurements.
 //
-// The hub is the first shard's leader. While that does not answer, it is the leader of the lowest
-// shard that does, so nodes keep learning of new leaders and moved slots at the same cost.
+// The hub is normally the first shard's leader. While that leader is unreachable, the leader of the
+// lowest reachable shard takes its place, so nodes keep learning of new leaders and moved slots
+// without additional traffic.
 //
 // Two leaders exchange their directories only while the digests differ. The first shard's leader
-// sends its directory unasked, which also tells the other shards if its nodes have new addresses.
+// also pushes its directory without being asked, so the other shards learn of it even if the first
+// shard's nodes have new addresses.
 #pragma once
 
 #include <cstdint>
@@ -69,13 +71,14 @@ struct Vitals {
 
 struct Report {
   ShardId shard = kNoShard;
-  bool serves = false;  // Reports of a node that has not checked in are ignored.
+  bool serves = false;  // The node has checked in. Otherwise its report is ignored.
   uint64_t node = 0;
   uint64_t term = 0;
   uint64_t leader = 0;  // 0 if the node knows no leader of this term
   // Hash of the directory. The version alone would miss changes of slots.
   uint64_t directory_digest = 0;
-  uint64_t table_digest = 0;  // TableDigest of the sender's table. The reply omits an equal table.
+  // TableDigest of the sender's table of leaders. The reply omits the table if it is the same.
+  uint64_t table_digest = 0;
   std::vector<uint64_t> failed;  // members of the shard that look failed to the node
   uint64_t keys = 0;
   uint64_t bytes = 0;
@@ -135,7 +138,7 @@ class SummaryTable {
   // Renews the last-heard time of all leaders that count as alive.
   void Confirm(int64_t now_ms);
 
-  // Returns the shard's summary. For an unknown shard, the summary has no leader.
+  // For an unknown shard, the summary has no leader.
   ShardSummary Of(ShardId id, int64_t now_ms) const;
   // Returns a summary for each shard of the directory, in its order.
   std::vector<ShardSummary> List(const Directory& directory, int64_t now_ms) const;
@@ -177,8 +180,8 @@ class ReportExchange {
   // Handles another node's report, and returns the reply. Returns nullopt unless this node leads.
   std::optional<ReportReply> OnReport(Report report, int64_t now_ms);
 
-  // Returns the report that announces this new leader to all nodes of the other shards: once per
-  // term, else nullopt.
+  // Returns the report with which a new leader announces itself to all nodes of the other shards.
+  // Returns it only once per term, and nullopt on all other calls.
   std::optional<Report> TakeAnnouncement();
   void OnAnnouncement(const Report& report, int64_t now_ms);
 
@@ -195,8 +198,8 @@ class ReportExchange {
  private:
   // The state of the exchange with another shard's leader.
   struct Link {
-    bool due = true;      // This node has news.
-    bool busy = false;    // A change must be reported without waiting for the period.
+    bool due = true;      // A change must be reported without waiting for the period.
+    bool busy = false;    // A report is in flight.
     bool answers = true;  // The last report got a reply.
     int64_t sent_ms = 0;
     uint64_t digest = 0;  // of the other leader's directory

@@ -61,8 +61,9 @@ class SlotSet {
   std::vector<SlotRange> ranges_;
 };
 
-// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot
-// away or has been recovered. So the higher epoch always names the newer owner.
+// Maps each slot to an owner and an epoch. Only a slot's owner raises its epoch, which it does when
+// it hands the slot over and after a recovery. So of two maps, the one with the higher epoch always
+// names the newer owner.
 class SlotMap {
  public:
   struct Run {
@@ -81,7 +82,8 @@ class SlotMap {
   SlotSet SlotsOf(ShardId owner) const;
   uint64_t HighestEpoch() const;
 
-  // Gives `owner` those of `slots` whose epoch is lower than `epoch`.
+  // Assigns `slots` to `owner` at `epoch`. Skips slots that already have this epoch or a higher
+  // one.
   void Assign(const SlotSet& slots, ShardId owner, uint64_t epoch);
   // Adopts the owners of all slots that have a higher epoch in `other`.
   void Merge(const SlotMap& other);

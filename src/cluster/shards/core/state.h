@@ -1,8 +1,8 @@
 // The replicated state of one shard, which changes only through the shard's log.
 //
 // It includes the directory, which lists the shards of the cluster, their nodes and their slots.
-// The first shard keeps the original, and the others keep copies. The directory only tells where to
-// look: each shard's own state decides which commands it runs.
+// The first shard keeps the original, and the others keep copies. The directory only serves to
+// route clients and requests: each shard's own state decides which slots it serves.
 #pragma once
 
 #include <algorithm>
@@ -49,7 +49,7 @@ struct ShardInfo {
   uint64_t membership_index = 0;  // Log index of the membership that `nodes` describes.
   std::vector<NodeInfo> nodes;    // sorted by id
   bool draining = false;          // The shard must give up its slots.
-  uint64_t users_version = 0;     // The shard has at least this commands::SharedVersion.
+  uint64_t users_version = 0;     // Lower bound on the shard's commands::SharedVersion.
 
   const NodeInfo* FindNode(uint64_t node_id) const {
     const auto node = std::ranges::find(nodes, node_id, &NodeInfo::id);
@@ -120,7 +120,7 @@ struct Migration {
   uint64_t epoch = 0;           // the slots' epoch after the commit
   uint64_t chunks = 0;          // Number of chunks that the target has applied.
   uint64_t begun_index = 0;     // index in this shard's log that created the record
-  int64_t created_unix_ms = 0;  // by this shard's clock, like the next field
+  int64_t created_unix_ms = 0;  // Both times are by this shard's clock.
   int64_t updated_unix_ms = 0;
   std::string error;       // why the migration was aborted
   bool cancelled = false;  // aborted by an operator
@@ -152,8 +152,8 @@ struct ShardState {
   }
   // Returns true if a migration from or to this shard has not ended.
   bool migrating() const;
-  SlotSet Frozen() const;
-  SlotSet Arriving() const;
+  SlotSet Frozen() const;    // Owned slots whose export is in kFrozen.
+  SlotSet Arriving() const;  // Slots whose import is in kReady.
 
   // Returns true if `map` shows a migration from or to this shard that the shard has forgotten.
   bool HasForgotten(const SlotMap& map) const;

@@ -20,8 +20,8 @@ using identity::State;
 
 constexpr int64_t kCheckInTickMs = 50;
 constexpr int64_t kCheckInPeriodMs = 1000;
-// With many shards, the check-in period is this long per shard, so that the load on shard 1 stays
-// constant.
+// With many shards, the check-in period is this value times the number of shards, so that the load
+// on shard 1 stays constant.
 constexpr int64_t kCheckInPeriodMsPerShard = 100;
 constexpr int64_t kCheckInTimeoutMs = 10'000;
 // After its start, a node waits this long for a call from another shard before it assumes that
@@ -130,9 +130,9 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Returns true shortly after the start, while a call may still reveal other shards: a disk rolled
-// back to before the second shard was added lists none. A cluster in its first term cannot have
-// been rolled back.
+// Returns true shortly after the node's start, while a call may still reveal that other shards
+// exist. This node's disk may have been rolled back to a time before the second shard was added,
+// and would then list no other shard. A cluster in its first term cannot have been rolled back.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -239,9 +239,9 @@ void CheckInService::Watch() {
 }
 
 // Asks the other members whether this shard may serve. A follower adopts its leader's condition. A
-// waiting leader adopts that of a serving follower that has accepted its log. A leader without
-// cluster-enabled refuses the call; the follower then serves if its applied log shows that there
-// are no other shards.
+// waiting leader starts to serve if a follower that has accepted its log is already serving. A
+// leader without cluster-enabled refuses the call; the follower then serves if its applied log
+// shows that there are no other shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -281,8 +281,8 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // JudgeCopies wins a tie with Judge. A copy may also lack writes, but Judge would advise a
-  // recovery, which would shut out the original shard.
+  // If both verdicts are equally severe, use that of JudgeCopies. A copy of a shard may also lack
+  // writes, and Judge would then advise a recovery, which would fence the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));

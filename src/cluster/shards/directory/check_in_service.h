@@ -19,7 +19,7 @@ namespace kiwi::shards {
 class CheckInService {
  public:
   struct Host {
-    // Marks this node's disk as outdated for good, so that it no longer serves. May block.
+    // Fences this node's disk permanently, so that it no longer serves. May block.
     std::function<void(const identity::Fence&)> fence;
     // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not
     // block.
@@ -44,8 +44,8 @@ class CheckInService {
 
  private:
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
-  // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a
-  // verdict `from_leader` ends kNeedsRecovery or kFenced.
+  // Makes `verdict` this node's condition, with two exceptions: a serving node never returns to
+  // kWaiting, and only the leader's verdict (`from_leader`) can end kNeedsRecovery or kFenced.
   void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
   bool HasWitness() const;
   bool MayHaveForgottenShards() const;
@@ -60,8 +60,8 @@ class CheckInService {
   void CheckInIfDue();
   Status CheckIn();
 
-  // These methods run on the thread witness_. It never waits for another shard's presenter_, which
-  // could deadlock.
+  // These methods run on the thread witness_. That thread never waits for another shard's
+  // presenter_, because the two could deadlock.
   void Watch();
   void AskGroup();
   Result<std::string> Testify(const std::string& request);

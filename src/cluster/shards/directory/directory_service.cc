@@ -192,7 +192,7 @@ Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
 namespace {
 
 constexpr int64_t kAdminTimeoutMs = 20'000;
-// Long, because the reporter wakes the thread on changes.
+// The period can be long, because the reporter wakes the thread whenever there are changes.
 constexpr int64_t kDirectoryTickMs = 60'000;
 constexpr int64_t kForgetTimeoutMs = 5000;
 
@@ -206,8 +206,8 @@ struct AdminRequest {
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Returns an error unless clients and shard 1, whose membership is `first`, can reach all nodes of
-// `group`.
+// Returns an error unless both clients and shard 1 can reach all nodes in the membership `group`.
+// `first` is the membership of shard 1.
 Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
   const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
   for (const raft::Member& member : group.members) {
@@ -350,8 +350,8 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
     if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
     const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
     if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
-    // The caller may retry: each initial member of a cluster restarts, and a majority serves before
-    // the last one is back.
+    // Let the caller retry. The initial members of a new cluster all restart once, and a majority
+    // serves before the last of them is back.
     return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
   }
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
@@ -415,7 +415,8 @@ Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor&
   const ForgetShard forget = {.shard = id, .directory = state.directory};
   const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
-  // Log a no-op in the user's name, so that the user's rights are checked before other shards act.
+  // Log a no-op on behalf of the user, so that the user's permissions are checked before other
+  // shards act.
   KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
   if (forget.directory.Find(id) == nullptr) return id;
 

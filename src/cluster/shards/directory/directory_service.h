@@ -94,8 +94,8 @@ struct AddShard {
   static auto Fields(auto& o) { return std::tie(o.addresses); }
 };
 
-// Removes a shard without slots. The shard must confirm that itself, or with `force`, all other
-// shards must.
+// Removes a shard that has no slots. The shard itself must confirm that it has none. With `force`,
+// all other shards must confirm it instead.
 struct RemoveShard {
   ShardId shard = kNoShard;
   bool force = false;
@@ -123,9 +123,9 @@ class DirectoryService {
 
   // Returns this node's view of all shards. Never waits.
   KnownShards Describe();
-  // Sends `order` to the leader of shard 1 in the name of this thread's client, and waits for the
-  // result, so a net loop must not call it. Returns the new shard's number for AddShard. After
-  // kBusy, the order may have taken effect and should be repeated; other errors are final.
+  // Sends `order` to the leader of shard 1 on behalf of this thread's client, and waits for the
+  // result. A net loop must not call it. Returns the new shard's number for AddShard. After kBusy,
+  // the order may have taken effect and should be repeated; other errors are final.
   Result<ShardId> Order(const ShardOrder& order);
 
  private:

@@ -22,8 +22,8 @@ namespace {
 
 constexpr std::string_view kStepCommand = "_shard-step";
 constexpr std::string_view kPurgeCommand = "_shard-purge";
-// The record with this shard's clock offset at the first chunk. The import converts all Unix times
-// with this offset.
+// This record stores the shard's clock offset at the time of the first chunk. The import converts
+// all Unix times with that one offset.
 constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
 constexpr std::string_view kFragmentsUpload = "shard:fragments";
 

@@ -20,7 +20,7 @@ inline constexpr int64_t kClockSkewMsMax = 250;
 
 // Returns the command that applies the step. Only a kChunk has `keys`.
 std::vector<std::string> MakeStepCommand(const shards::Step& step, std::string keys = {});
-// Returns the command that deletes some keys of the slots that are garbage.
+// Returns the command that deletes a bounded number of keys from the slots in ShardState::garbage.
 std::vector<std::string> MakePurgeCommand();
 
 // Returns a context in which no key or field has expired, and which records no access.
@@ -30,8 +30,8 @@ constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
 
 // An entry of a migration chunk that replaces, extends or deletes one key on the target.
 struct KeyPiece {
-  // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. Hold the
-  // key's stripe.
+  // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. The
+  // caller holds the key's stripe.
   static KeyPiece Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms);
 
   std::string key;

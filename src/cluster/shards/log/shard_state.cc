@@ -21,8 +21,8 @@ void BeginGeneration(Context& ctx) {
     return Status();
   });
   if (start->id != shards::kFirstShard) return;
-  // Raise the version above any from before the recovery, so that a lost shard that returns adopts
-  // these users.
+  // Raise the version of the users above any from before the recovery, so that a shard that was
+  // lost and comes back adopts these users.
   keyspace::Records& records = ctx.keyspace.records();
   const uint64_t generation = start->directory.Find(start->id)->generation;
   records.Set(kSharedVersionRecord,

@@ -32,7 +32,7 @@ struct Chunk {
   std::string keys;    // Encoded commands::ChunkEntry values.
   uint64_t count = 0;  // Keys that begin in this chunk.
   uint64_t growth_bytes = 0;
-  int64_t work_ns = 0;  // Estimated time for applying it.
+  int64_t work_ns = 0;  // Estimated time that the target needs to apply the chunk.
 };
 
 // Returns the error of a migration that cannot catch up with the writes.
@@ -65,7 +65,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
     commands::HeldPieces pieces = nullptr;  // The value of a large key, which `entry` lacks.
     uint64_t growth_bytes = 0;
     int64_t work_ns = 0;
-    uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
+    uint64_t charged_bytes = 0;  // The item's share of backlog_bytes_.
   };
   // How the changes of the current write reach the target: as whole values, as the command, or as
   // an HDEL.
@@ -96,7 +96,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void ReadPage();
   // Queues the value of one stale key of this round. Returns false if none is left.
   bool ReadStaleKey();
-  // Sends the items that are queued now. The last ones may stay in chunk_ until that is full.
+  // Sends the items that are queued now. The last of them may stay in chunk_ until it is full.
   Status SendQueued(Send send);
   Status SendItem(Item item, Send send);
   Status SendEntry(const commands::ChunkEntry& entry, uint64_t growth_bytes, int64_t work_ns,
@@ -110,7 +110,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::deque<uint16_t> unread_;  // Slots that the scan has not finished.
   Chunk chunk_;
 
-  // Applier only; these describe the current write.
+  // State of the write that is being applied. Only the applier uses it.
   Route route_ = Route::kValues;
   bool changed_ = false;
   std::vector<std::string_view> keys_;

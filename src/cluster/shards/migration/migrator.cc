@@ -134,7 +134,7 @@ Status Export::Copy() {
   AwaitResume(Phase::kCopying);
   for (;;) {
     // Check that the witness shard answers, because the slots stay unavailable until it has logged
-    // the commit. It ignores this step, since the migration is not committed yet.
+    // the commit. The witness ignores this step, since the migration is not committed yet.
     KIWI_RETURN_IF_ERROR(channel_.SendToWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};

@@ -75,7 +75,8 @@ class Export {
     Channel::Pending reply;
   };
 
-  // Returns the migration's record, or nullopt if this export should end.
+  // Returns the migration's record, or nullopt if Run should return: the migration is decided, or
+  // this node is stopping or no longer a serving leader.
   std::optional<Migration> Undecided() const;
   Status Perform(const ExportDriver::Action& action);
   void AwaitResume(Phase phase) const;
@@ -145,13 +146,13 @@ class Migrator {
   // is none.
   Status Cancel();
   // Keeps migrations from freezing and handing over slots for `duration_ms`. Replaces an earlier
-  // hold with this id. Returns kBusy if a handover is still running; the hold is set nevertheless.
+  // hold with this id. Returns kBusy if a handover is still running, but sets the hold anyway.
   Status Hold(uint64_t id, int64_t duration_ms);
   std::shared_ptr<const ShardState> state() const { return local_.store->state(); }
   // Returns the name of the shard's leader, as far as it is known, or an empty string.
   std::string LeaderName(ShardId id) const;
-  // Pauses migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt resumes
-  // them.
+  // For tests: pauses migrations at the end of kCopying or at the start of kFrozen. Passing nullopt
+  // resumes them.
   void Pause(std::optional<Phase> phase) { controls_.pause = phase.value_or(Phase::kQueued); }
 
  private:

@@ -187,9 +187,9 @@ void StepServer::Purge() {
   });
 }
 
-// Asks the source about an idle import, and gives it up after ten minutes of silent copying. This
-// matters only if the source is gone or has lost its log, because otherwise the source ends the
-// migration.
+// Asks the source about an idle import, and abandons an import that is still copying after ten
+// minutes without progress. This matters only if the source is gone or has lost its log, because
+// otherwise the source ends the migration.
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;

@@ -1,5 +1,5 @@
-// Both ends of a migration's steps. Channel logs steps, and sends them to other shards. StepServer
-// applies the steps that other shards send, and cleans up after migrations.
+// Sends and receives the steps of a migration. Channel logs steps, and sends them to other shards.
+// StepServer applies the steps that other shards send, and cleans up after migrations.
 #pragma once
 
 #include <atomic>
@@ -19,7 +19,7 @@ namespace kiwi::shards {
 // A request for another shard to apply a step. The keys of a chunk follow it on the wire.
 struct StepRequest {
   Step step;
-  // Memory needed by the slots of a kBegin, or the keys of a kChunk.
+  // Memory that the target will need: for all the slots in a kBegin, and for its keys in a kChunk.
   uint64_t growth_bytes = 0;
   // The source's feature level and commands::SharedVersion. The target refuses the slots until it
   // has reached both.

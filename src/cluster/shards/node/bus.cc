@@ -205,8 +205,8 @@ void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
 
 namespace {
 
-// Bounds the nodes that one call tries. The shard's size does not, because redirects may name
-// unlisted nodes.
+// Limits the number of nodes that one call tries. The shard's size is no such limit, because
+// redirects may name nodes that the directory does not list.
 constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace

@@ -1,6 +1,6 @@
 // Requests between the nodes of different shards. Bus calls a node by its address, and Router finds
-// a shard's leader. They use the raft.port, so the nodes prove raft.secret to each other, and use
-// TLS if the members of a cluster do.
+// a shard's leader. Requests go to the raft.port, so they get the same protection as the traffic
+// within a shard: authentication by raft.secret, and TLS if it is configured.
 #pragma once
 
 #include <atomic>
@@ -59,7 +59,7 @@ class Self {
   // Returns true once this node knows that it was removed, or that a recovery has replaced its
   // shard. Takes no lock.
   virtual bool fenced() const = 0;
-  // group, leadership and peers take the lock of the Raft core.
+  // The next three methods take the lock of the Raft core.
   virtual Group group() const = 0;
   virtual Leadership leadership() const = 0;
   virtual std::vector<Address> peers() const = 0;  // the other members of the shard
@@ -123,8 +123,8 @@ class Bus final : private raft::Callee {
   // gone.
   using Handler = std::function<void(std::string request, Reply reply)>;
   struct Delivery {
-    bool maybe_handled =
-        false;  // If false, no handler has received the request, and none ever will.
+    // If false, no handler has received the request, and none ever will.
+    bool maybe_handled = false;
     std::optional<Leadership> leader;  // Set if a node has accepted a request meant for a leader.
   };
   using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
@@ -152,8 +152,8 @@ class Bus final : private raft::Callee {
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // Returns the generation id of a later recovery of this shard, if another node has named one
-  // since the last call. Otherwise returns 0.
+  // If another node has reported since the last call that a recovery has replaced this shard,
+  // returns the id of the new generation. Otherwise returns 0.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
   // Returns the last node of another shard that called while this node's directory listed no other
   // shard.
@@ -183,7 +183,7 @@ class Bus final : private raft::Callee {
 // belongs to a shard.
 class RefusingBus final : private raft::Callee {
  public:
-  // Receives the group of each caller from another shard, on the transport's thread.
+  // Called on the transport's thread with the Group of each caller from another shard.
   using Watch = std::function<void(const Group&)>;
 
   // Create it before the transport starts, and destroy it after that has stopped. `calls` must
@@ -207,7 +207,7 @@ class Router {
   // stopped.
   Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
 
-  // Records the leader of a term, unless that of a later term is known. Ignores node 0.
+  // Records the leader of a term, unless the leader of a later term is known. Ignores node 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown
   // shard.

@@ -102,8 +102,8 @@ struct LocalShard {
   // (cluster/shards/core/check_in.h).
   bool serves() const { return *serving; }
   Status CheckServes() const;  // Returns kBusy unless serves().
-  // Returns the users, functions and settings. The version is 0 while a new cluster lacks its
-  // configured users or settings. Waits for a stripe.
+  // Returns the users, functions and settings. The version is 0 while a new cluster has not logged
+  // its configured users and settings yet. May wait for a stripe lock.
   SharedCopy ReadShared() const;
   int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
 
@@ -111,8 +111,8 @@ struct LocalShard {
   //
   // Returns once a majority has synced everything that this leader has applied.
   Status SyncChanges() const;
-  // Logs the change if it would have an effect, and returns whether it did. Does not wait for a
-  // sync.
+  // Logs the change only if it would have an effect, and returns true if it was logged. Does not
+  // wait for a sync.
   Result<bool> LogIfNew(const DirectoryChange& change) const;
   // Returns once a majority has synced the change. Passes on the errors of ApplyDirectoryChange.
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;

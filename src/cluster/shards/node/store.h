@@ -19,7 +19,7 @@
 
 namespace kiwi::shards {
 
-// The ACL user in whose name a change is logged, with the digest of that user's record on the
+// The ACL user on whose behalf a change is logged, with the digest of that user's record on the
 // client's node. `user` is empty for the server's own changes.
 struct Actor {
   std::string user;
@@ -46,18 +46,18 @@ class Store final : public keyspace::RecordListener {
 
   // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It
   // gets:
-  // - ok, if this node has applied the command and the reply is no error;
+  // - ok, if this node has applied the command and its reply is not an error;
   // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR;
-  // - kUnavailable, if the proposal has failed. It may take effect all the same.
+  // - kUnavailable, if the proposal has failed. It may still take effect.
   // If the command adds `growth` bytes of keys, it gets a lower priority, and yields to the writes
   // of clients.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
   // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the
   // command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
-  // Proposes a command for the client that this thread serves, so that the log checks its user's
-  // rights, and waits for the result of Propose. The caller must hold no stripe, and must not be a
-  // net loop.
+  // Proposes a command for the client that this thread serves, so that the user's permissions are
+  // checked when it is applied. Waits for the result, which is as for Propose. The caller must hold
+  // no stripe, and must not be a net loop.
   Status Execute(const std::vector<std::string>& args);
 
  private:

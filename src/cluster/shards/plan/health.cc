@@ -19,8 +19,8 @@ constexpr uint64_t kDiskReserveMax = uint64_t{4} << 30;
 // next one.
 constexpr uint64_t kCopiesOnDisk = 3;
 
-// The peers' medians are raised to at least these values, so that a node below them never counts as
-// slow.
+// The peers' medians are raised to at least these values, so that a node that is fast in absolute
+// terms never counts as slow.
 constexpr uint64_t kUsualSyncUs = 10'000;
 constexpr uint64_t kUsualLagMs = 1000;
 constexpr uint64_t kUsualLoadPercent = 100;

@@ -1,11 +1,11 @@
-// Scores the health of nodes from 0 to 100. The score is the worst of these parts:
+// Scores the health of nodes from 0 to 100. A node below kIllBelow is called ill, and one above
+// kWellAbove is called well. The score is the lowest of these parts:
 //
-// - A fault gives 0, and so does silence.
+// - A node with a fault scores 0, and so does a silent node.
 // - Sync time and lag are compared with the median of the node's peers, so that a busy cluster does
-// not look ill.
-//   Twice the median still gives 100, and four times gives 50.
-// - The machine's load is compared in the same way, but never gives less than 60.
-// - Free memory and disk space give 100 down to a reserve, and 0 when nothing is left.
+//   not look ill. Twice the median still scores 100, and four times scores 50.
+// - The machine's load is compared in the same way, but never scores less than 60.
+// - Free memory and disk space score 100 down to a reserve, and 0 when nothing is left.
 #pragma once
 
 #include <cstdint>
@@ -64,7 +64,7 @@ std::string ProblemOf(const SpareState& spare);
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t FreeBytesOnMachine(const Vitals& vitals);
 // Returns how many more bytes of data fit on every reporting node of the shard, including under its
-// maxmemory. If IsCache is true, the shard's present data count as room, because they can be
+// maxmemory. If IsCache is true, the shard's current data count as free space, because they can be
 // evicted.
 uint64_t FreeBytesInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.

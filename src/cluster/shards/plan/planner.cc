@@ -144,8 +144,9 @@ namespace {
 // Chooses the migrations that even out the data.
 //
 // A slot weighs its bytes plus 1 KB, so shards with hardly any data get equal numbers of slots
-// without a special rule. Each shard aims at an equal share of the weight. A shard with one slot
-// above that share aims at keeping only this slot, and the others share the rest.
+// without a special rule. The goal for each shard is an equal share of the total weight. If a
+// single slot outweighs that share, the goal for its shard is to keep only this slot, and the other
+// shards share the rest.
 //
 // Except for draining, a migration must leave its target clearly lighter than its source was. This
 // lowers the sum of the squared weights, so migrations come to an end while the data stay the same.
@@ -158,7 +159,7 @@ struct ShardLoad {
   uint64_t bytes = 0;
   uint64_t largest_slot_bytes = 0;
   uint64_t room_bytes = 0;
-  bool cache = false;  // The shard evicts keys, so migrations do not use up its room.
+  bool cache = false;  // The shard evicts keys, so migrations do not use up its free space.
   SlotSet owned;
   const SlotSizes* sizes = nullptr;  // the sizes of `owned`; null if unknown
   bool draining = false;
@@ -180,7 +181,7 @@ constexpr double kSlotWeight = 1024;
 constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
 // The next three constants are fractions of a shard's equal share of the weight (Scale::share).
-constexpr double kStep = kEvenTolerance / 2;  // minimum target size of a migration
+constexpr double kStep = kEvenTolerance / 2;  // A migration tries to move at least this much.
 constexpr double kWorthwhile = 0.01;          // Smaller migrations are skipped.
 constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
 
@@ -191,7 +192,7 @@ double WeightOf(uint64_t bytes, uint64_t slots = 1) {
 struct Weighed {
   const ShardLoad* shard = nullptr;
   double weight = 0;
-  double excess = 0;  // weight above the shard's aim; negative if below
+  double excess = 0;  // weight above the shard's goal; negative if below
 };
 
 struct Scale {
@@ -308,8 +309,8 @@ class SlotPicker {
     return end_run();
   }
 
-  // Returns the smallest single slot within the weight limits and the target's room, even if it
-  // exceeds Limits::wanted.
+  // Returns the smallest single slot within the weight limits and the target's free space, even if
+  // it exceeds Limits::wanted.
   std::optional<Picked> PickOne(const SlotSet& candidates) const {
     std::optional<Picked> best;
     for (const SlotRange& range : candidates.ranges()) {
@@ -330,15 +331,16 @@ class SlotPicker {
   const Limits limits_;
 };
 
-// Returns how much the source should give to the target, or nullopt for nothing. `patient` means
-// that a busy shard may soon be a better partner, so a migration is made only if both sides need
-// it.
+// Returns how much the source should give to the target, or nullopt for nothing. The caller sets
+// `patient` if some shard is busy now and may soon be a better partner. A migration is then planned
+// only if both sides need it.
 std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, double share,
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
   // A cache cannot evict keys that are still arriving. Limit the migration to a quarter of its
-  // room, so that it still has enough other keys to choose the least useful ones from.
+  // capacity (room_bytes), so that it still has enough other keys to choose the least useful ones
+  // from.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -405,7 +407,7 @@ Action MigrationOf(const Weighed& source, const Weighed& target, const Picked& p
 }
 
 // Returns true if a draining shard has slots, or another shard is further than `tolerance` from its
-// aim. The tolerance is a fraction of the share.
+// goal. The tolerance is a fraction of the share.
 bool IsUneven(const std::vector<ShardLoad>& shards, double tolerance) {
   const Scale scale = Weigh(shards);
   return std::ranges::any_of(scale.shards, [&](const Weighed& weighed) {
@@ -457,7 +459,7 @@ Action ActionOn(const ShardSurvey& shard, Action action) {
   return action;
 }
 
-// The numbers of other voters that share a node's zone or host, and would fail together with it.
+// Counts the other voters that share a node's zone or host, and so would fail together with it.
 struct Crowding {
   int zone = 0;  // Includes nodes without a zone, which may be in any zone.
   int host = 0;

@@ -1,9 +1,9 @@
 // Decides what the balancer does next. The planner is a pure function, and tries these duties in
 // order:
 //
-// 1. Replace a voter that has been dead for Policy::dead_ms by a spare.
+// 1. Replace a voter that has been dead for Policy::dead_ms with a spare.
 // 2. Take the leadership from a node that has been ill for Policy::ill_ms, if a peer is well.
-// 3. Replace a voter by a spare if that spreads the shard over more zones or hosts.
+// 3. Replace a voter with a spare if that spreads the shard over more zones or hosts.
 // 4. Even out the leaders over the hosts.
 // 5. Migrate slots once a shard drains or is 20 % off its share, until all are within 5 %.
 //
@@ -51,7 +51,7 @@ struct ShardHistory {
   Attempts replacements;
   Attempts transfers;
   Attempts migrations;  // includes migrations that operators begin
-  // A planned migration from or to the shard has not been seen to end yet.
+  // The planner has begun a migration from or to the shard, and has not seen it end yet.
   bool awaited = false;
   SlotSet refused;  // the slots of the last failed migration
   // The term and the number of slots in the last report of the shard's leader.

@@ -1,5 +1,4 @@
-// The facts from which the planner decides, and the actions that it chooses from. All are plain
-// values.
+// The planner's inputs, and the actions that it can choose. All are plain values.
 #pragma once
 
 #include <cstdint>
@@ -19,7 +18,8 @@ struct Policy {
   int64_t dead_ms = 600'000;  // A member is replaced once it has been silent for this long.
   int64_t ill_ms = 30'000;    // A leader hands over once it has been ill for this long.
   int64_t rest_ms = 10'000;   // cooldown of a shard after an action; longer after failures
-  uint64_t migration_bytes = uint64_t{1} << 30;  // Only a single slot may exceed this size.
+  // Size limit of a migration, unless it has only one slot.
+  uint64_t migration_bytes = uint64_t{1} << 30;
 };
 
 // A node's answer when asked whether it could be a spare.

@@ -189,8 +189,8 @@ constexpr int64_t kSkipMemberMs = 50;
 PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
     : local_(local), pubsub_(*pubsub) {
   local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted one may
-    // be subscribed.
+    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted user
+    // may still be subscribed.
     reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
   });
 }

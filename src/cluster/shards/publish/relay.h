@@ -57,9 +57,9 @@ struct Parcel {
 // The published messages that one shard has not confirmed yet. Not thread-safe.
 class Outbox {
  public:
-  // An outbox takes nothing more once it holds this much.
+  // An outbox refuses further messages once it holds this much.
   static constexpr size_t kBytesMax = size_t{16} << 20;
-  // Older messages are dropped, so that a shard that returns gets no stale ones.
+  // Older messages are dropped, so that a shard gets no stale ones after an outage.
   static constexpr int64_t kAgeMsMax = 10'000;
 
   // Returns false if the outbox is full.

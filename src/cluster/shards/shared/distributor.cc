@@ -23,7 +23,7 @@ namespace {
 // - Method::kSharedChange takes a commands::SharedChange, and replies with a SharedChangeReply.
 // - Method::kSharedLacking takes a version, and replies with the shards that may lack it.
 // - Method::kSharedCopy takes a SharedCopy, and replies with the shard's resulting version. A copy
-//   of version 0 only asks for that.
+//   of version 0 only asks for the version.
 struct SharedChangeReply {
   std::string reply;     // Empty if the change was skipped because its user has changed.
   uint64_t version = 0;  // the first shard's version afterwards
@@ -256,7 +256,8 @@ void Distributor::OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& ver
   Peer& peer = peers_[shard];
   peer.calling = false;
   peer.version = version.ok() ? std::optional(*version) : std::nullopt;
-  // Retry a refused copy slowly, because each attempt passes through the shard's log.
+  // Wait longer before retrying a refused copy, because each attempt adds an entry to the shard's
+  // log.
   const bool refused = sent && version.status().code() == StatusCode::kInvalidArgument;
   peer.next_call_ns =
       local_.clock->MonotonicNs() + (version.ok() || refused ? kRecheckPauseNs : kRetryPauseNs);

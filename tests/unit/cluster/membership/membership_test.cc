@@ -34,8 +34,8 @@ class Port {
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     do {
       Close();
-      fd_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC,
-                   0);  // Without CLOEXEC it counts as inherited.
+      // Without SOCK_CLOEXEC, the socket would count as inherited.
+      fd_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
       number_ = static_cast<int>(31'000 + random.Below(1'000));  // Below the ephemeral ports.
       address.sin_port = htons(static_cast<uint16_t>(number_));
     } while (bind(fd_, reinterpret_cast<sockaddr*>(&address), sizeof address) != 0);
