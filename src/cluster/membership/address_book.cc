@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "cluster/membership/impl.h"
@@ -193,11 +194,15 @@ raft::PeerAddress AddressBook::AddressOf(const raft::Member& member) const {
 }
 
 void AddressBook::UpdateTransport() {
+  KIWI_DCHECK(!cleared_ || (members_.empty() && removed_.empty() && newer_.empty()),
+              "a retired node must stay disconnected");
+  KIWI_DCHECK(newer_.empty() || any_newer_.load(), "IsNewer would miss a peer");
   std::vector<raft::PeerAddress> all;
   all.reserve(members_.size() + removed_.size());
   for (const raft::Member& member : members_) all.push_back(AddressOf(member));
   for (const RemovedMember& node : removed_) all.push_back(AddressOf(node.member));
   for (const raft::PeerIdentity& peer : newer_) {
+    KIWI_DCHECK(peer.membership > membership_index_, "the peer's membership is no longer newer");
     std::erase_if(all, [&peer](const raft::PeerAddress& known) { return known.id == peer.id; });
     all.push_back(AddressOf(
         {.id = peer.id, .raft_host = peer.host, .raft_port = peer.port, .disk_id = peer.disk_id}));

@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "cluster/membership/peer_router.h"
 
@@ -15,6 +16,7 @@ namespace kiwi::membership {
 using keyspace::ChecksumSample;
 
 void ChecksumJudge::OnReport(raft::NodeId from, ChecksumReport report, int64_t now_ms) {
+  KIWI_DCHECK(!report.samples.empty(), "decoding rejects a report without samples");
   std::erase_if(reports_, [&](const auto& known) { return !IsWitness(known.first, now_ms); });
   reports_[from] = {.report = std::move(report), .at_ms = now_ms};
 }

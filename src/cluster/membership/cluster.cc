@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
 
@@ -14,6 +15,7 @@ void LagTimes::AddSample(int64_t now_ms, raft::LogIndex last_index) {
   // Drop samples beyond the end of the log, which a new leader may have truncated.
   while (!samples_.empty() && samples_.back().index > last_index) samples_.pop_back();
   if (!samples_.empty() && samples_.back().index == last_index) return;
+  KIWI_DCHECK(samples_.empty() || samples_.back().ms <= now_ms, "sample times must not decrease");
   samples_.push_back({now_ms, last_index});
   if (samples_.size() > kSamplesMax) DropOneSample(now_ms);
 }

@@ -3,6 +3,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/numbers.h"
@@ -118,6 +119,7 @@ DivergenceWatch::Verdict DivergenceWatch::Decide(datadir::StateStore& store, con
 }
 
 void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
+  KIWI_DCHECK(verdict.outcome != outcome(), "the outcome must change");
   const bool diverged = verdict.outcome == Outcome::kDiverged;
   const bool disputed = verdict.outcome == Outcome::kDisputed;
   own_.engine->snapshots().SetDisputed(disputed);

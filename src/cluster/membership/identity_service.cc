@@ -19,6 +19,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/check.h"
 #include "base/host.h"
 #include "base/log.h"
 #include "base/random.h"
@@ -489,6 +490,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
 // Adds the node that `token` admits to the cluster as a learner, and puts the committed membership
 // into `token`.
 Status IdentityService::Commit(JoinToken& token) {
+  KIWI_DCHECK(!token.reservations.empty(), "the join token must admit a node");
   const raft::Member member = *token.membership.Find(token.reservations.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
   const std::string address = AddressOf(member).ToString();

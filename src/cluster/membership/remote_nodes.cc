@@ -4,6 +4,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/check.h"
 #include "base/mutex.h"
 
 namespace kiwi::membership {
@@ -63,6 +64,7 @@ std::vector<Result<std::string>> RemoteNodes::CallEach(std::span<const Address> 
   for (size_t i = 0; i < addresses.size(); ++i) {
     Send(addresses[i], raft::kNoNode, request, [replies, i](Result<std::string> reply) {
       MutexLock lock(replies->mu);
+      KIWI_DCHECK(replies->received < replies->all.size(), "a call was answered twice");
       replies->all[i] = std::move(reply);
       ++replies->received;
       replies->changed.NotifyAll();

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "commands/core/operator_commands.h"
 
 namespace kiwi::commands {
@@ -108,6 +109,8 @@ ClusterTopology DescribeTopology(const ClusterState& own, const shards::KnownSha
   }
 
   const shards::ShardState& state = *known->state;
+  KIWI_DCHECK(known->summaries.size() == state.directory.shards.size(),
+              "each shard needs a summary");
   std::map<shards::ShardId, shards::SlotSet> slots;
   for (const shards::SlotMap::Run& run : state.directory.slots.runs())
     slots[run.owner].Append(run.range);

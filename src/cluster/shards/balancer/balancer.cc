@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "base/status.h"
@@ -195,6 +196,7 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
 // Sends the action to the leader of its shard. An action that only changes the directory goes there
 // too, so that the leader checks Action::members.
 void Balancer::Begin(const Action& action) {
+  KIWI_DCHECK(!tenure_.acting, "the balancer runs one action at a time");
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
            action.description);
   if (local_.store->state()->directory.Find(action.shard) == nullptr) return Finish(action, {});

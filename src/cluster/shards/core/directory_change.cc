@@ -7,6 +7,8 @@
 #include <variant>
 #include <vector>
 
+#include "base/check.h"
+
 namespace kiwi::shards {
 namespace {
 
@@ -211,8 +213,14 @@ Status ApplyChange(ShardState& state, const Change& change) {
 Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change) {
   const bool keeps_directory = state.id == kFirstShard;
   const Directory before = state.directory;
-  KIWI_RETURN_IF_ERROR(
-      std::visit([&](const auto& one) { return ApplyChange(state, one); }, change));
+  const SlotSet owned_before = state.owned;
+  const Status status =
+      std::visit([&](const auto& one) { return ApplyChange(state, one); }, change);
+  KIWI_DCHECK(status.ok() || state.directory == before,
+              "a refused change has altered the directory");
+  KIWI_DCHECK(state.owned == owned_before || std::holds_alternative<CreateDirectory>(change),
+              "a change of the directory has altered the slots that the shard owns");
+  KIWI_RETURN_IF_ERROR(status);
   if (keeps_directory && state.directory != before) state.directory.version = before.version + 1;
   return {};
 }

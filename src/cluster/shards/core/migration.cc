@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "cluster/shards/core/mutants.h"
 
 namespace kiwi::shards {
@@ -254,6 +255,28 @@ Status Witness(ShardState& state, const Migration& committed) {
   return {};
 }
 
+// --- All steps ---
+
+Status DispatchStep(ShardState& state, const Step& step, const Moment& moment) {
+  if (!state.sharded()) return Refuse("This cluster has no shards.");
+  if (step.kind == StepKind::kEnqueue) return Enqueue(state, step.migration, moment);
+  if (step.kind == StepKind::kCancel) return Cancel(state, moment);
+  if (step.kind == StepKind::kWitness) return Witness(state, step.migration);
+  return step.kind < StepKind::kBegin ? ApplyToExport(state, step, moment)
+                                      : ApplyToImport(state, step, moment);
+}
+
+// Returns true if the shard runs at most one import, does not import slots that it owns, and purges
+// neither slots that it owns nor those that it is ready to take over.
+bool SlotInvariantsHold(const ShardState& state) {
+  if (!state.garbage.empty() && state.garbage.Overlaps(state.owned)) return false;
+  const Migration* const current = CurrentImport(state);
+  if (current == nullptr) return true;
+  return std::ranges::count(state.imports, false, &Migration::ended) == 1 &&
+         !state.owned.Overlaps(current->slots) &&
+         (current->phase != Phase::kReady || !state.garbage.Overlaps(current->slots));
+}
+
 }  // namespace
 
 void InferOutcome(const SlotMap& slots, Migration& migration) {
@@ -267,12 +290,11 @@ void InferOutcome(const SlotMap& slots, Migration& migration) {
 }
 
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment) {
-  if (!state.sharded()) return Refuse("This cluster has no shards.");
-  if (step.kind == StepKind::kEnqueue) return Enqueue(state, step.migration, moment);
-  if (step.kind == StepKind::kCancel) return Cancel(state, moment);
-  if (step.kind == StepKind::kWitness) return Witness(state, step.migration);
-  return step.kind < StepKind::kBegin ? ApplyToExport(state, step, moment)
-                                      : ApplyToImport(state, step, moment);
+  // The state may come from a file, so assert only that the step preserves the invariants.
+  const bool held_before = SlotInvariantsHold(state);
+  KIWI_RETURN_IF_ERROR(DispatchStep(state, step, moment));
+  KIWI_DCHECK(!held_before || SlotInvariantsHold(state), "a step has broken the slot invariants");
+  return {};
 }
 
 bool IsNextChunk(const ShardState& state, const Step& step) {
@@ -320,6 +342,7 @@ ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) con
       {Verb::kSend, StepKind::kReady},
       {Verb::kLog, StepKind::kCommit},
   };
+  KIWI_DCHECK(done_ <= std::size(kPlan), "the driver has run past the commit");
   Step step{.kind = StepKind::kAbort, .migration = migration};
   step.migration.chunks = chunks_;
   if (!error_.empty()) {

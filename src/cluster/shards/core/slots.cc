@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+
 namespace kiwi::shards {
 namespace {
 
@@ -41,6 +43,8 @@ std::string SlotSet::ToString() const {
 }
 
 void SlotSet::Append(SlotRange range) {
+  KIWI_DCHECK(range.Valid() && (empty() || ranges_.back().first <= range.first),
+              "ranges must be valid, and appended in ascending order");
   if (empty() || ranges_.back().last + 1 < range.first) {
     ranges_.push_back(range);
   } else {
@@ -123,6 +127,8 @@ void SlotMap::Merge(const SlotMap& other) {
 }
 
 void SlotMap::Append(const Run& run) {
+  KIWI_DCHECK(run.range.first == (runs_.empty() ? 0 : runs_.back().range.last + 1),
+              "runs must cover the slots without gaps or overlaps");
   if (!runs_.empty() && runs_.back().owner == run.owner && runs_.back().epoch == run.epoch) {
     runs_.back().range.last = run.range.last;
   } else {

@@ -6,6 +6,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/check.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
 
@@ -31,7 +32,9 @@ class SlotSet {
  public:
   SlotSet() = default;
   // The range must be valid.
-  explicit SlotSet(SlotRange range) : ranges_{range} {}
+  explicit SlotSet(SlotRange range) : ranges_{range} {
+    KIWI_DCHECK(range.Valid(), "invalid range of slots");
+  }
   static SlotSet All() { return SlotSet({0, kSlotCount - 1}); }
 
   // Returns the ranges in ascending order. No two of them touch.

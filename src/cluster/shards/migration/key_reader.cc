@@ -4,6 +4,7 @@
 #include <utility>
 #include <variant>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "commands/types/effects.h"
 #include "keyspace/rdb/values/encoder.h"
@@ -284,6 +285,7 @@ Status KeyReader::SendRound(Send send) {
     MutexLock lock(mu_);
     backlog_bytes_max_ = std::max({backlog_bytes_max_, kBacklogBytes, bytes / 2});
     shared_bytes_left_ += bytes;
+    KIWI_DCHECK(this_round_.empty(), "the previous round has left stale keys unsent");
     this_round_.swap(next_round_);
   }
   if (!unread_.empty()) Listen(this);
@@ -309,6 +311,7 @@ Status KeyReader::SendQueued(Send send) {
       if (left == 0 || !error_.ok()) return error_;
       item = std::move(queue_.front());
       queue_.pop_front();
+      KIWI_DCHECK(backlog_bytes_ >= item.charged_bytes, "the backlog is miscounted");
       backlog_bytes_ -= item.charged_bytes;
     }
     KIWI_RETURN_IF_ERROR(SendItem(std::move(item), send));

@@ -8,6 +8,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "cluster/shards/log/migration_log.h"
@@ -35,6 +36,7 @@ bool HandoverGate::IsHeld(int64_t now_ms) {
 bool HandoverGate::Enter(int64_t now_ms) {
   MutexLock lock(mu_);
   DropEnded(now_ms);
+  KIWI_DCHECK(!occupied_, "two handovers run at the same time");
   occupied_ = until_ms_.empty();
   return occupied_;
 }
@@ -104,6 +106,8 @@ std::optional<Migration> Export::Undecided() const {
 }
 
 Status Export::Perform(const ExportDriver::Action& action) {
+  KIWI_DCHECK(action.step.kind != StepKind::kFreeze || controls_.gate.occupied(),
+              "slots may be frozen only inside the handover gate");
   switch (action.verb) {
     case ExportDriver::Verb::kLog:
       if (action.step.kind == StepKind::kFreeze)
@@ -216,6 +220,7 @@ Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
 }
 
 Status Export::SendStep(const Step& step) {
+  KIWI_CHECK(in_flight_.empty(), "a step must not overtake unacknowledged chunks");
   const StepRequest request{.step = {step.kind, step.migration, acknowledged_},
                             .growth_bytes = reader_.Bytes(),
                             .feature_level = local_.node->feature_level(),

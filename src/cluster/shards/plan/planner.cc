@@ -15,6 +15,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/plan/health.h"
 #include "cluster/shards/plan/snapshot.h"
@@ -438,7 +439,10 @@ SlotChoice ChooseMigration(const std::vector<ShardLoad>& shards, uint64_t bytes_
       const SlotPicker picker(*giver.sizes, target->shard->owned, *limits);
       std::optional<Picked> picked = picker.Pick(giver.owned - giver.refused);
       if (!picked && !giver.refused.empty()) picked = picker.Pick(giver.owned);
-      if (picked) return {.action = MigrationOf(*source, *target, *picked, scale.share)};
+      if (!picked) continue;
+      KIWI_DCHECK(!picked->slots.empty() && giver.owned.Contains(picked->slots),
+                  "a migration must move slots that its source owns");
+      return {.action = MigrationOf(*source, *target, *picked, scale.share)};
     }
   }
   return {};
@@ -652,6 +656,7 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
 // have a leader.
 std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
                                                      const NodeSurvey& old) const {
+  KIWI_DCHECK(shard.Leader() != nullptr, "the shard must have a leader");
   std::optional<Candidate> best;
   for (const Spare& spare : snapshot_.directory.spares) {
     const auto state = snapshot_.spares.find(spare.address);
@@ -779,6 +784,7 @@ Planner::Next Planner::SpreadLeaders() {
 
 // Builds the slot balancer's view of a shard, which must have a leader.
 ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
+  KIWI_DCHECK(shard.Leader() != nullptr, "the shard must have a leader");
   const NodeSurvey& leader = *shard.Leader();
   const Vitals& vitals = leader.report->vitals;
   const ShardHistory& past = history_.Of(shard.info->id);

@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/coding.h"
 #include "base/fields.h"
 #include "base/log.h"
@@ -38,6 +39,7 @@ uint64_t Outbox::Expire(int64_t now_ms) {
 }
 
 std::shared_ptr<const std::string> Outbox::Batch(PublishHead* head) {
+  KIWI_DCHECK(!empty(), "an empty outbox has no batch");
   if (batch_ != nullptr) return batch_;
   ++head->number;
   std::string bytes = Encode(*head);
@@ -158,6 +160,7 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
 
 void PublishSender::OnAnswer(ShardId id, bool confirmed) {
   Target& target = targets_.at(id);
+  KIWI_DCHECK(target.sending, "an answer arrived, but no batch is in flight");
   target.sending = false;
   if (confirmed) target.outbox.PopBatch();
   target.failures = confirmed ? 0 : target.failures + 1;

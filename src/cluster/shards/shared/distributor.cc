@@ -8,6 +8,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/check.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "commands/core/server_view.h"
@@ -254,6 +255,7 @@ void Distributor::Visit(ShardId shard) {
 void Distributor::OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version) {
   MutexLock lock(mu_);
   Peer& peer = peers_[shard];
+  KIWI_DCHECK(peer.calling, "an answer arrived, but no call is in flight");
   peer.calling = false;
   peer.version = version.ok() ? std::optional(*version) : std::nullopt;
   // Wait longer before retrying a refused copy, because each attempt adds an entry to the shard's
