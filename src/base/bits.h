@@ -8,11 +8,10 @@
 
 namespace kiwi {
 
-// Returns how many bits are set.
 uint64_t CountBits(std::string_view bytes);
 
 inline constexpr size_t kNoBit = ~size_t{0};
-// Returns the position of the first bit from `begin` on that is `set` (or clear), or kNoBit.
+// Returns the position of the first bit at or after `begin` whose value is `set`, or kNoBit.
 size_t FindBit(std::string_view bytes, bool set, size_t begin = 0);
 
 }  // namespace kiwi

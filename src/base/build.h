@@ -14,8 +14,8 @@ extern const std::string_view kKiwiVersion;
 const std::string& BuildId();
 
 // The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients
-// decide by them which features to use. kRedisVersion is the Redis version that Valkey itself
-// reports.
+// use them to decide which features are available. kRedisVersion is the Redis version that Valkey
+// itself reports.
 inline constexpr std::string_view kRedisVersion = "7.2.4";
 inline constexpr int kRedisVersionNumber = 0x070204;
 inline constexpr std::string_view kServerName = "valkey";

@@ -42,7 +42,7 @@ namespace {
 
 #if defined(__x86_64__)
 // Reads the monotonic clock and the time stamp counter at nearly the same moment. Retries if the
-// thread was preempted between the reads, which would skew the measured rate for good.
+// thread was preempted between the reads, which would permanently skew the measured rate.
 std::pair<int64_t, uint64_t> ReadBothClocks() {
   constexpr int64_t kApartNsMax = 200;
   for (int attempts_left = 100;; --attempts_left) {

@@ -38,7 +38,8 @@ class Ticks {
   static uint64_t Now() {
 #if defined(__x86_64__)
     if (rate_.use_counter) [[likely]]
-      return __builtin_ia32_rdtsc();  // <x86intrin.h> costs each file a second to compile
+      // The builtin avoids <x86intrin.h>, which adds a second to the compilation of each file.
+      return __builtin_ia32_rdtsc();
 #endif
     return Fallback();
   }
@@ -53,7 +54,7 @@ class Ticks {
     bool use_counter = false;
     double ns_per_tick = 1;
   };
-  static Rate Measure();  // takes 2 ms, before main
+  static Rate Measure();  // Takes 2 ms; runs before main().
   static uint64_t Fallback();
 
   static const Rate rate_;

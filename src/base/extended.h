@@ -9,8 +9,8 @@
 
 namespace kiwi {
 
-// Call this before any function of MPFR. It gives every thread the same exponent range, that of the
-// x87 unit, and frees the thread's caches when the thread ends.
+// Call this before any MPFR function. It sets the thread's exponent range to that of the x87 unit,
+// and arranges for the thread's MPFR caches to be freed when it exits.
 void PrepareMpfrThread();
 
 // An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, it keeps all 64
@@ -25,7 +25,6 @@ class Extended {
   // of text or more, and a number that overflows or underflows to zero.
   static bool Parse(std::string_view text, Extended* value);
 
-  // Returns the largest finite number.
   static Extended Max();
 
   bool finite() const;

@@ -5,8 +5,8 @@
 namespace kiwi {
 namespace {
 
-// GlobMatch gives up on a costly match after this many steps, because the cost can reach |pattern|
-// * |text|.
+// GlobMatch gives up on a costly match after this many steps, because the worst case is the product
+// of the lengths of the pattern and the text.
 constexpr size_t kMaxSteps = 10'000'000;
 
 unsigned char FoldCase(char c, bool ignore_case) {
@@ -24,7 +24,7 @@ bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t*
   bool found = false;
   while (i < pattern.size() && pattern[i] != ']') {
     if (pattern[i] == '\\' && i + 1 < pattern.size()) {
-      found |= pattern[i + 1] == text;  // an escaped byte is never folded, as in Redis
+      found |= pattern[i + 1] == text;  // Redis compares escaped bytes case-sensitively.
       i += 2;
     } else if (i + 2 < pattern.size() && pattern[i + 1] == '-') {
       unsigned char low = FoldCase(pattern[i], ignore_case);

@@ -1,7 +1,9 @@
-// Redis's glob patterns, as KEYS, SCAN, PSUBSCRIBE and CONFIG GET take them:
-//   *      any bytes, none included          ?       exactly one byte
-//   [ab]   one of them                       [^ab]   one that is none of them
+// Redis's glob patterns, as used by KEYS, SCAN, PSUBSCRIBE and CONFIG GET:
+//
+//   *      zero or more bytes                ?       exactly one byte
+//   [ab]   one of the listed bytes           [^ab]   any byte that is not listed
 //   [a-c]  a range, in either direction      \x      x itself
+//
 // Patterns match bytes, not characters. An unterminated class extends to the end of the pattern,
 // "[]" matches nothing, and a backslash at the very end stands for itself.
 #pragma once
@@ -11,9 +13,10 @@
 namespace kiwi {
 
 // Returns true if the pattern matches all of `text`. Backtracks only to the last star, so the cost
-// is at most |pattern| * |text|, even for "a*a*a*a*b". Most patterns take a few steps per byte.
-// Steps beyond that are added to *excess, and such a match gives up and returns false after ten
-// million steps.
+// is at most |pattern| * |text|, even for "a*a*a*a*b".
+//
+// A typical match takes a few steps per byte. If this one takes more, the extra steps are added to
+// *excess, and after ten million steps it gives up and returns false.
 bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case = false,
                size_t* excess = nullptr);
 

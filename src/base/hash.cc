@@ -41,7 +41,7 @@ constexpr auto kCrc16Tables = [] {
   return t;
 }();
 
-// Folds N bytes in one step.
+// Updates the CRC with N bytes in one step.
 template <size_t N>
 unsigned Fold(unsigned crc, const unsigned char* p) {
   if constexpr (N == 1) {

@@ -6,9 +6,7 @@
 
 namespace kiwi {
 
-// Returns true for a numeric IPv4 or IPv6 address.
 bool IsNumericAddress(const std::string& text);
-// Returns true for a numeric address or a well-formed host name.
 bool IsHost(const std::string& text);
 // Returns true for a numeric address that only this machine can reach.
 bool IsLoopbackAddress(const std::string& text);

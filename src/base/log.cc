@@ -137,8 +137,8 @@ void LogLine(size_t module, LogLevel level, std::string line) {
 
 namespace {
 
-// Fields beyond this many are appended to the event text, because making names unique takes cubic
-// time.
+// Limits the members of a JSON line, because making their names unique takes cubic time. Further
+// fields are appended to the event text.
 constexpr size_t kLogFieldsMax = 64;
 
 struct LogField {

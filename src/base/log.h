@@ -66,8 +66,8 @@ void SetLogLevels(const LogLevels& levels);
 void SetLogFormat(LogFormat format);
 void FlushLog();
 
-// Writes a line, whatever the module's level. During a TraceScope (base/trace.h) it ends with
-// trace=ID.
+// Writes a line, regardless of the module's level. Inside a TraceScope (base/trace.h), appends
+// trace=ID to it.
 void LogLine(size_t module, LogLevel level, std::string line);
 
 // Rate limit for a log line that could otherwise flood the log. Thread-safe.
@@ -92,7 +92,7 @@ class LogLimiter {
 
 // --- the JSON format ---
 //
-// One object per line: time, level, module, thread and event, and then one
+// Each line is one object with the members time, level, module, thread and event, followed by one
 // member for each key=value field.
 
 // Formats a time as "2026-01-31T23:59:59.000001Z".

@@ -54,7 +54,7 @@ bool LogFile::FollowPath() {
     std::error_code ignored;  // open() reports the error.
     std::filesystem::create_directories(std::filesystem::path(path_).parent_path(), ignored);
   }
-  // Without O_NONBLOCK a named pipe that nobody reads would stop the server here.
+  // Without O_NONBLOCK, opening a named pipe that has no reader would block the server.
   const int fd =
       open(path_.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NONBLOCK | O_NOCTTY, mode_);
   if (fd < 0) return false;
@@ -76,7 +76,7 @@ size_t LogFile::WriteLines(std::string_view lines) {
 }
 
 bool LogFile::Sync() {
-  // EINVAL means a pipe or a terminal, which cannot be synced, so it is no failure.
+  // EINVAL means a pipe or a terminal, which cannot be synced. That is not a failure.
   return !std::exchange(unsynced_, false) || fdatasync(fd_) == 0 || errno == EINVAL;
 }
 

@@ -25,8 +25,8 @@ class LogFile {
   // Returns false unless all of the text was written. Reopens the path first if the file was
   // renamed or deleted, so log rotation needs no signal.
   bool Write(std::string_view text);
-  // Appends `lines`, or nothing if the path cannot be opened. Returns the total bytes of the lines
-  // that were written completely, so that the caller can retry the rest.
+  // Appends `lines`, or nothing if the path cannot be opened. Returns the length in bytes of the
+  // lines that were written completely, so that the caller can retry the rest.
   size_t WriteLines(std::string_view lines);
   // Waits until the written bytes are durable. Returns false if the disk has failed.
   bool Sync();

@@ -10,8 +10,8 @@ namespace kiwi {
 // One compressed byte never expands to more bytes than this.
 inline constexpr size_t kLzfGrowthMax = 264;
 
-// Replaces *out by the decompressed block. Returns false, and leaves *out unspecified, if the block
-// is damaged or does not expand to `size` bytes.
+// Replaces *out with the decompressed block. Returns false, and leaves *out unspecified, if the
+// block is damaged or does not expand to `size` bytes.
 bool DecompressLzf(std::string_view block, size_t size, std::string* out);
 
 }  // namespace kiwi

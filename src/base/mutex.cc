@@ -7,8 +7,8 @@
 namespace kiwi {
 namespace {
 
-// Spins before sleeping. Keyspace stripes are held for about a microsecond, so this avoids most
-// sleeps.
+// How often a thread spins before it sleeps. Keyspace stripes are held for about a microsecond, so
+// spinning avoids most sleeps.
 constexpr int kSpins = 64;
 
 void Pause() {

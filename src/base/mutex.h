@@ -90,7 +90,7 @@ class KIWI_CAPABILITY("shared_mutex") SharedMutex {
  private:
   static constexpr uint32_t kWriter = 1u << 31;
   static constexpr uint32_t kWriterWaits = 1u << 30;
-  static constexpr uint32_t kSleepers = 1u << 29;  // someone may be asleep
+  static constexpr uint32_t kSleepers = 1u << 29;  // A thread may be asleep on state_.
   static constexpr uint32_t kReaders = kSleepers - 1;
 
   void LockSlow();

@@ -22,12 +22,12 @@ bool ParseUint64(std::string_view text, uint64_t* value);
 // Accepts what strtoull accepts (leading spaces, zeros and a sign), except a plain negative number.
 bool ParseLenientUint64(std::string_view text, uint64_t* value);
 
-// Accepts what strtod accepts as a whole, such as "inf" and "+1". Rejects empty text, hexadecimal,
+// Parses the whole text as strtod does, including "inf" and "+1". Rejects empty text, hexadecimal,
 // a leading space, NaN, overflow, and underflow to zero.
 bool ParseDouble(std::string_view text, double* value);
 
-// Accepts digits with an optional unit in any case: b, k, kb, m, mb, g or gb. k is 1000, kb is
-// 1024, and so on.
+// Accepts digits with an optional, case-insensitive unit: b, k, kb, m, mb, g or gb. k is 1000, kb
+// is 1024, and so on.
 bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 
 // Writes the decimal digits at `out`, without a terminator, and returns their end.

@@ -38,8 +38,8 @@ std::string ReadSecretVariable(const std::string& name) {
   if (original == nullptr) return {};
   std::string value = original;
   // /proc shows the memory that held the environment at exec(). setenv() moves the value elsewhere,
-  // so the original can be wiped. On a second call the value stays where it is, and must not be
-  // wiped.
+  // so the original can be wiped. If this function is called again for the same variable, setenv()
+  // does not move the value, which must then be left intact.
   if (setenv(name.c_str(), value.c_str(), 1) == 0 && std::getenv(name.c_str()) != original) {
     std::fill_n(original, value.size(), '\0');
   }

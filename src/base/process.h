@@ -22,8 +22,8 @@ void ReleaseFreeMemory();
 // secret.
 inline constexpr std::string_view kMaskedArgument = "*";
 
-// Overwrites each argument of main() in `argv` with the text at the same index in `shown`, which is
-// cut if it is longer.
+// Overwrites each argument of main() in `argv` with the text at the same index in `shown`. A text
+// that is longer than its argument is truncated.
 void OverwriteArguments(std::span<char*> argv, std::span<const std::string> shown);
 
 // Returns the value of an environment variable, or "" if it is not set. The variable stays set for

@@ -1,5 +1,5 @@
-// Operating errors, as values. A Status says what failed, where, and what to do; a Result<T> is a
-// value or such an error. Programmer errors are KIWI_CHECK (base/check.h), never a Status.
+// Operating errors, as values. A Status says what failed, where, and what to do; a Result<T> holds
+// either a value or such an error. For programmer errors, use KIWI_CHECK (base/check.h) instead.
 #pragma once
 
 #include <memory>
@@ -12,7 +12,7 @@
 
 namespace kiwi {
 
-// Programs decide by the code of an error, never by its message.
+// Code must branch on the StatusCode of an error, never on its message.
 enum class StatusCode : unsigned char {
   // Nodes send these numbers to each other (docs/formats.md), so they must never change.
   kOk = 0,
@@ -21,7 +21,7 @@ enum class StatusCode : unsigned char {
   kCorruption = 3,         // Bytes fail their checksum, or are malformed.
   kIo = 4,                 // The disk failed; the effect of the operation is unknown.
   kNoSpace = 5,            // The disk is full; like kIo, but ends when space is freed.
-  kBusy = 6,               // A limit or other work is in the way; try again later.
+  kBusy = 6,               // A limit was reached, or other work is in progress; try again later.
   kUnavailable = 7,        // A node, resource or log entry that is needed is not available now.
   kCompacted = 8,          // Raft: the index precedes the first retained entry.
   kSnapshotOutOfDate = 9,  // Raft: the snapshot is older than what the log already covers.
@@ -31,7 +31,7 @@ enum class StatusCode : unsigned char {
   kConfig = 13,         // The setup (options, keys, certificates, membership) does not allow this.
   kSerialization = 14,  // This release cannot decode the message or the format version.
   kNetwork = 15,        // A connection failed or timed out; a request may still have arrived.
-  kAborted = 16,        // Cut short, as by a shutdown or a failover; part of the work may be done.
+  kAborted = 16,        // Interrupted, as by a shutdown or a failover; may be partly done.
 
   // These codes stay within a process: ToWireCode replaces them. Add new codes here.
   kUnknownOutcome,      // A change was submitted but not confirmed; it may still take effect.
@@ -42,9 +42,9 @@ enum class StatusCode : unsigned char {
 // The code's name as it appears in logs, e.g. "Corruption".
 std::string_view StatusCodeName(StatusCode code);
 
-// Returns the code to send to another node in place of `code`. Every release knows the result.
+// Maps `code` to one that every release understands, for sending to another node.
 StatusCode ToWireCode(StatusCode code);
-// Returns a code that another node has sent, or kSerialization if it is not a wire code.
+// Validates a code received from another node. Returns kSerialization if it is not a wire code.
 StatusCode FromWireCode(StatusCode code);
 
 // Immutable and copyable. An ok status is a null pointer.
@@ -61,7 +61,7 @@ class [[nodiscard]] Status {
   std::string_view message() const { return rep_ ? std::string_view(rep_->message) : ""; }
   // "Corruption: <message>", or "Ok".
   std::string ToString() const;
-  // The same error with "<context>: " before its message. An ok status stays ok.
+  // Returns the same error with "<context>: " before its message. An ok status stays ok.
   Status WithContext(std::string_view context) const;
 
  private:

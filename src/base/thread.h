@@ -19,8 +19,9 @@
 
 namespace kiwi {
 
-// Starts `run` on *thread. The kernel keeps 15 bytes of the name. Returns kUnavailable instead of
-// throwing if the system is out of threads or memory, since clients can cause that.
+// Starts `run` on *thread. The name is truncated to the kernel's limit of 15 bytes. Returns
+// kUnavailable instead of throwing if the system is out of threads or memory, since clients can
+// cause that.
 template <typename Run>
 [[nodiscard]] Status StartThread(const std::string& name, std::thread* thread, Run run) {
   try {
@@ -46,7 +47,7 @@ class ServiceThread {
  public:
   using Reply = std::function<void(Result<std::string>)>;
 
-  // A duration for Sleep that only Wake or Stop should end.
+  // Pass this to Sleep in order to wait for Wake or Stop.
   static constexpr std::chrono::hours kUntilWoken{24};
 
   explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
@@ -56,14 +57,14 @@ class ServiceThread {
   // each Wake. Does nothing if the thread has been started. Start and Stop must not run at the same
   // time.
   Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
-  // Starts without periodic work.
+  // Starts the thread without a periodic tick.
   Status Start(const std::string& name) {
     return Start(name, /*period_ms=*/3'600'000, [] {});
   }
   // Starts the thread with `loop` instead of tasks and ticks. `loop` must return soon after Sleep
   // returns false.
   Status StartLoop(const std::string& name, std::function<void()> loop);
-  // Finishes the current task and drops the others. Idempotent.
+  // Waits for the current task to finish, and drops the queued ones. Idempotent.
   void Stop();
 
   // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.

@@ -24,19 +24,19 @@ inline constexpr size_t kNoteEachMax = 4096;
 // A larger value is stored outside its Object, because a checkpoint copies the inline values of up
 // to 32 objects at once.
 inline constexpr size_t kInlineValueMax = 1536;
-// A string of at most this size is always copied into the reply under the lock, without a cursor.
+// A string of at most this size is always copied into the reply under the lock, because deferring
+// the copy would not pay off.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
-// A net loop runs a call whose arguments and values together have at most this size.
+// A net loop may run a call if the total size of its arguments and values is at most this.
 inline constexpr size_t kSmallValueBytes = 8 << 10;
-// A net loop searches or counts the bits of a string of at most this size.
+// The longest string in which a net loop may search for bits or count them.
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
-// A read copies at most this much under its locks, and defers the rest of its reply.
+// A read copies at most this many bytes under its locks, and defers the rest of its reply.
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
 // A connection pauses executing requests once its unsent replies exceed this size, so that they can
 // be sent.
 inline constexpr size_t kPassReplyBytesMax = 1 << 20;
-// Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100
-// microseconds.
+// Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100 us.
 inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // --- arguments: of a command ---
@@ -50,10 +50,10 @@ inline constexpr size_t kFastQueueArguments = 256;
 
 // --- argument_bytes: of one argument ---
 
-// A write that adds at most this much is short enough for a net loop.
+// A write that adds at most this many bytes is short enough for a net loop.
 inline constexpr size_t kShortGrowth = 64 << 10;
-// A write that adds at most this much is admitted as long as maxmemory is not yet exceeded, as in
-// Redis. A larger write must fit below the limit.
+// A write that adds at most this many bytes is admitted as long as maxmemory is not yet exceeded,
+// as in Redis. A larger write must fit below the limit.
 inline constexpr size_t kSmallWriteBytes = 64 << 10;
 // A session stops adding requests to a batch once they have this many bytes.
 inline constexpr size_t kMaxBatchBytes = 256 << 10;

@@ -16,7 +16,7 @@ namespace {
 
 constexpr size_t kTraceLinesMax = 8192;
 constexpr size_t kTraceTextMax = 512;  // limits all retained lines to a few megabytes
-constexpr int kLoggedStagesMax = 200;  // per second
+constexpr int kLoggedStagesMax = 200;  // Per second.
 
 thread_local const std::string* t_trace = nullptr;
 

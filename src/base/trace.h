@@ -42,7 +42,7 @@ class TraceScope {
     if (id_ != nullptr) [[unlikely]]
       Leave();
   }
-  static const std::string* Current();  // null: none
+  static const std::string* Current();  // Null outside a scope.
 
  private:
   void Begin(const TraceId& id);
@@ -72,7 +72,7 @@ std::vector<TraceLine> FindTrace(std::string_view id);
 // (monitoring/otlp_exporter.h). A request yields spans if its trace id is a W3C traceparent:
 // https://www.w3.org/TR/trace-context/#traceparent-header
 
-// Names a trace, and a span in it.
+// Identifies a trace and one of its spans.
 struct SpanContext {
   uint64_t trace_high = 0;
   uint64_t trace_low = 0;
@@ -113,7 +113,7 @@ class SpanQueue {
   void SetEnabled(bool enabled) { enabled_.store(enabled, std::memory_order_relaxed); }
   bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
   void SetSampling(uint64_t one_in) { one_in_.store(one_in, std::memory_order_relaxed); }
-  // Returns true at random for one call in `one_in`, and never if that is 0.
+  // Returns true with a probability of 1 / `one_in` (see SetSampling), and never if that is 0.
   bool Sample() const {
     if (!enabled()) return false;
     const uint64_t one_in = one_in_.load(std::memory_order_relaxed);

@@ -18,10 +18,9 @@ std::string_view AddressBytes(const void* bytes, size_t size) {
   return {static_cast<const char*>(bytes), size};
 }
 
-// Returns the group of connections to evict from. Chooses kSilent only while at least a quarter of
-// the unauthenticated connections are silent. Every connection starts out silent, so an attacker
-// whose connections all send bytes could otherwise get each new client evicted before its first
-// byte.
+// Returns the stage to evict from. Chooses kSilent only while at least a quarter of the
+// unauthenticated connections are silent. Every connection starts out silent, so an attacker whose
+// connections all send bytes could otherwise get each new client evicted before its first byte.
 Evictable::Stage StageToEvict(std::span<const Evictable> connections) {
   using Stage = Evictable::Stage;
   const auto silent = std::ranges::count(connections, Stage::kSilent, &Evictable::stage);

@@ -19,10 +19,10 @@ using PeerSource = uint64_t;
 PeerSource SourceOf(int fd);
 
 // Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per
-// second. Beyond that, replies to its logins are delayed. That includes successful logins, or a
-// guesser would know from a late reply that the password was wrong. No login is refused, and none
-// is delayed by more than kDelayMsMax, so nobody can lock others out. Thread-safe, and uses a fixed
-// amount of memory.
+// second. Beyond that, replies to its logins are delayed. Successful logins are delayed too;
+// otherwise an attacker would know that a guess was wrong as soon as the reply was late. No login
+// is refused, and none is delayed by more than kDelayMsMax, so an attacker cannot lock out other
+// clients. Thread-safe, and uses a fixed amount of memory.
 class LoginThrottle {
  public:
   static constexpr int64_t kFailureMs = 100;
@@ -31,8 +31,8 @@ class LoginThrottle {
 
   LoginThrottle();
 
-  // Counts a login at the monotonic time `now_ms`. Returns the milliseconds for which the caller
-  // must delay its answer, and all further requests of its connection.
+  // Records a login attempt at the monotonic time `now_ms`. Returns the milliseconds for which the
+  // caller must delay the reply and all further requests on that connection.
   int64_t Count(PeerSource source, bool accepted, int64_t now_ms) KIWI_EXCLUDES(mu_);
 
  private:
@@ -47,8 +47,8 @@ class LoginThrottle {
 struct Evictable {
   enum class Stage : uint8_t { kSilent, kTalking, kLoggedIn };
 
-  // Returns kSilent if no byte has arrived on the TCP socket, whether read or not, or else
-  // kTalking.
+  // Returns kTalking if any byte has arrived on the TCP socket, even an unread one, and kSilent
+  // otherwise.
   static Stage StageOf(int fd);
 
   PeerSource source = 0;
@@ -56,9 +56,9 @@ struct Evictable {
 };
 
 // Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest
-// first. Normally picks a connection that has sent nothing (kSilent), then one that has not logged
-// in (kTalking), and a logged-in one last. Within that group, it picks the oldest connection of the
-// source that has the most.
+// first. Normally prefers connections that have sent nothing (kSilent), then those that have not
+// logged in (kTalking), and logged-in ones last. Within that stage, it picks the oldest connection
+// of the source that has the most connections.
 size_t ChooseEvicted(std::span<const Evictable> connections);
 
 }  // namespace kiwi

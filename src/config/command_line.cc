@@ -11,8 +11,8 @@
 namespace kiwi::config {
 namespace {
 
-// Removes a flag that applies to one start only, and so is not an option. Returns its value, or an
-// empty string.
+// Removes a flag that is not a configuration option because it applies to a single start, such as
+// --restore-from. Returns its value, or an empty string if it was not given.
 Result<std::string> TakeFlag(std::string_view name, std::string_view wants, CommandLine* line) {
   const auto flag = std::find_if(line->overrides.begin(), line->overrides.end(),
                                  [name](const Override& o) { return o.name == name; });

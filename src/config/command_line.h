@@ -13,11 +13,11 @@
 
 namespace kiwi::config {
 
-// One option, as in Redis: `--port 7000`, `--save 900 1 300 10`; also `--port=7000` and `"--port
-// 7000"`.
+// One option from the command line. As in Redis, it is written `--port 7000` or `--save 900 1`. The
+// forms `--port=7000` and `"--port 7000"` (as one argument) also work.
 struct Override {
   std::string name;                // Without the dashes.
-  std::vector<std::string> words;  // Up to the next argument that begins with --.
+  std::vector<std::string> words;  // The arguments up to the next one that begins with --.
 };
 
 // The name of a special Override that holds the text of the standard input, which is parsed like a

@@ -20,7 +20,7 @@ std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, cons
                   .reason = std::string(status.message())};
 }
 
-// Returns the value that the text of a configuration file gives the option.
+// Returns the option's value according to the configuration file `text`.
 Value ValueInFile(std::string_view text, size_t option) {
   Loader loader;
   (void)loader.ReadText(text, "");  // RewriteText reports an invalid text.
@@ -307,7 +307,8 @@ Status Config::CheckNextStart(std::string_view text) const {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
                         ReadSources(text, file_, overrides_, variables_));
   for (const size_t option : external_) {
-    if (std::ranges::count(next->external_, option) != 0) continue;  // A variable has set it again.
+    // Skip options that came from the environment, which `next` has read too.
+    if (std::ranges::count(next->external_, option) != 0) continue;
     Value secret = At(option);
     MutexLock lock(next->mu_);
     next->values_[option] = std::move(secret);

@@ -2,8 +2,8 @@
 // environment, the command line, CONFIG SET. A feature gets its options as the struct that its rows
 // describe (option.h):
 //
-//   config->Follow(DefragmenterRows, [&](const auto& options) { defragmenter.SetOptions(options);
-//   });
+//   config->Follow(DefragmenterRows,
+//                  [&](const auto& options) { defragmenter.SetOptions(options); });
 //
 // CONFIG SET changes all named options or none. It parses and checks the values, makes them
 // visible, and calls the listeners. Changes that go through the Raft log come last, because they
@@ -37,8 +37,8 @@ struct SetError {
 };
 
 // Thread-safe, except for the methods that register callbacks; call those before threads start.
-// Reads take a lock, so a hot path keeps its own copy. A `name` parameter is the shown name of an
-// option that must exist.
+// Reads take a lock, so hot paths should keep their own copy. A `name` parameter must name an
+// existing option, as CONFIG GET shows it.
 class Config {
  public:
   using NameValues = std::span<const std::pair<std::string_view, std::string_view>>;
@@ -52,16 +52,16 @@ class Config {
   Config(const Config&) = delete;
   Config& operator=(const Config&) = delete;
 
-  // Returns kConfig with the place of the wrong value and the allowed values, or with the name
-  // nearest to an unknown one. An INI file may set a key once. In Redis's form and on the command
-  // line, the last value counts.
+  // Returns kConfig on error. The message gives the location of an invalid value and the allowed
+  // values, or suggests the closest match for an unknown name. An INI file may set each key only
+  // once. In a redis.conf and on the command line, the last value wins.
   static Result<std::unique_ptr<Config>> Load(const std::string& file,
                                               std::span<const Override> overrides);
   static Result<std::unique_ptr<Config>> Load(const CommandLine& line) {
     return Load(line.file, line.overrides);
   }
-  // Works like Load, but takes the text of the file, and reads neither the environment nor the
-  // files of secrets. `path` is for messages and for Rewrite.
+  // Like Load, but takes the text of the file, and reads neither the environment nor secret files.
+  // `path` is used in messages and by Rewrite.
   static Result<std::unique_ptr<Config>> Parse(std::string_view text, const std::string& path,
                                                std::span<const Override> overrides);
 
@@ -102,17 +102,17 @@ class Config {
   bool IsBeingSet(std::string_view name) const;
 
   // Registers the callbacks for the options that are replicated through the Raft log. `in_force`
-  // returns the cluster's current values by name, which Find, List, Set and Rewrite use. Read still
-  // returns the values from startup or from the last Set. Set calls `change` if it names a
-  // replicated option.
+  // returns the cluster's current values by name; Find, List, Set and Rewrite use these, whereas
+  // Read still returns the values from startup or from the last Set. Set calls `change` whenever it
+  // sets a replicated option.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
   void BindReplicated(InForce in_force, Listener change) {
     in_force_ = std::move(in_force);
     change_replicated_ = std::move(change);
   }
-  // Connects requirepass with the cluster's default user, whose password may be newer than this
-  // node's option. `in_force` returns true if its argument is that user's password; "" means none.
-  // Set calls `change` if it names requirepass.
+  // Ties requirepass to the cluster's default user, whose password may be newer than this node's
+  // option. `in_force` returns true if its argument is that user's password ("" means no password).
+  // Set calls `change` whenever it sets requirepass.
   using PasswordInForce = std::function<bool(const std::string& password)>;
   void BindPassword(PasswordInForce in_force, Listener change) {
     password_in_force_ = std::move(in_force);
@@ -127,12 +127,12 @@ class Config {
   std::optional<std::string> Find(std::string_view spelling) const;
   // Returns the names and values of all options and aliases, as CONFIG GET shows them.
   std::vector<std::pair<std::string, std::string>> List() const;
-  // Implements CONFIG SET. An immutable option may only be set to its current value. A thread that
-  // may not block gets an error while another Set or a Rewrite runs.
+  // Implements CONFIG SET. An immutable option may only be set to its current value. With
+  // MayBlock::kNo, returns an error instead of waiting for another Set or a Rewrite.
   std::optional<SetError> Set(NameValues pairs, MayBlock may_block = MayBlock::kYes);
   // Implements CONFIG REWRITE (rewrite.h), and replaces the file atomically and durably. Skips
-  // options that came from the environment or from the file of a secret. Returns kNotFound if the
-  // server has no file.
+  // options that came from the environment or from a secret file. Returns kNotFound if the server
+  // has no configuration file.
   Status Rewrite();
 
   const std::string& file() const { return file_; }  // An absolute path, or empty.
@@ -147,7 +147,7 @@ class Config {
     Listener listener;
   };
 
-  // Reads all sources except the files of secrets, and does not check for conflicts.
+  // Reads all sources except secret files, and does not check for conflicts.
   static Result<std::unique_ptr<Config>> ReadSources(std::string_view text, const std::string& path,
                                                      std::span<const Override> overrides,
                                                      std::span<const Variable> variables);
@@ -183,9 +183,9 @@ class Config {
   std::string file_;
   std::string working_directory_;  // See Loader::WorkingDirectory.
   std::vector<std::string> warnings_;
-  std::vector<Override> overrides_;  // The command line, which a restart will repeat.
-  std::vector<Variable> variables_;  // The environment, which a restart will repeat.
-  std::vector<size_t> external_;     // Options from the environment or the file of a secret.
+  std::vector<Override> overrides_;  // The command line, which also applies after a restart.
+  std::vector<Variable> variables_;  // The environment, which also applies after a restart.
+  std::vector<size_t> external_;     // Options that came from the environment or a secret file.
   PasswordInForce password_in_force_ = [](const std::string&) { return true; };
   Listener change_password_ = [](const Config&) { return Status(); };
   InForce in_force_ = [] { return InForce::result_type(); };

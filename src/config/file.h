@@ -1,10 +1,9 @@
-// Reads configuration files, and splits their text into entries. A file has one of two forms:
+// Reads configuration files, and splits their text into entries. A file has one of two formats:
 //
-// - INI: [sections] with `key = value` lines. An indented line continues the value above it. ; and
-// # begin a comment,
-//   at the start of a line or after a blank.
-// - Redis's form: each line is a directive, which is a name and its arguments, or a comment that
-// begins with #.
+// - INI: [sections] with `key = value` lines. An indented line continues the value above it. A ';'
+//   or '#' begins a comment if it is at the start of a line or follows a blank.
+// - redis.conf: each line is either a directive (a name and its arguments) or a comment that begins
+//   with '#'.
 #pragma once
 
 #include <string>
@@ -22,7 +21,7 @@ struct IniEntry {
   int last_line = 0;  // The last continuation line.
   std::string section;
   std::string key;
-  std::string value;  // The lines joined by blanks, without comments and outer blanks.
+  std::string value;  // Continuation lines are joined by spaces. Trimmed, and without comments.
 };
 
 struct Directive {
@@ -37,10 +36,11 @@ Result<std::string> ReadConfigFile(const std::string& path);
 // restarts itself.
 Status CheckRereadable(const std::string& path);
 
-// Returns true for Redis's form and false for INI, judging by the first line that is not a comment.
+// Returns true for the redis.conf format and false for INI, judging by the first line that is not a
+// comment.
 bool IsRedisConf(std::string_view text);
 
-// The parsers return kConfig with the number of the wrong line: "12: …".
+// Both parsers return kConfig with a message that begins with the line number: "12: …".
 Result<std::vector<Directive>> ParseRedisConf(std::string_view text);
 Result<std::vector<IniEntry>> ParseIni(std::string_view text);
 

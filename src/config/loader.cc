@@ -47,7 +47,7 @@ Status UnknownKey(const std::string& where, IniEntry entry) {
                              DidYouMean(NearestOption(entry.section, entry.key))));
 }
 
-// Returns the error for a directive or a flag that names no option.
+// Returns the error message for an unknown directive or flag.
 std::string WhyUnknown(const std::string& name) {
   if (name == "loadmodule") return "Kiwi cannot load modules";
   if (name == "sentinel") {
@@ -65,7 +65,7 @@ std::string WhyWrong(const OptionSpec& row, const Status& status) {
   return fmt::format("{}; {}", status.message(), rule);
 }
 
-// Each `save` adds its pairs to the earlier ones, and an empty one removes them all.
+// Each `save` directive adds its pairs to the earlier ones, and an empty one removes them all.
 Value WithSavePoints(Value points, const Value& added) {
   if (added.words.empty()) return added;
   const bool repeated = (" " + points.text + " ").find(" " + added.text + " ") != std::string::npos;
@@ -128,8 +128,8 @@ std::map<std::string, std::string> PrefixedVariables() {
   return found;
 }
 
-// Returns the option that an unknown variable may be a misspelling of, if any. Other programs use
-// the prefix too.
+// Returns the option that an unknown KIWI_ variable is probably meant to set, if any. It must be a
+// close match, because other programs use the prefix too.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
   std::string words = name.substr(kVariablePrefix.size());
@@ -229,8 +229,8 @@ Status Loader::ReadDirective(const Directive& directive, const std::string& path
   const auto option = FindOption(directive.name);
   if (!option) return refuse(WhyUnknown(directive.name));
   const OptionSpec& row = Options()[*option];
-  // A bare `requirepass`, as a broken template leaves it, must not start a server without a
-  // password.
+  // Reject a directive without arguments. Otherwise a bare `requirepass`, left by a broken
+  // template, would start the server without a password.
   if (words.empty() && *option != IndexOf("save")) return refuse("wrong number of arguments");
   auto value = ParseValueText(row, directive.arguments, /*verbatim=*/false, values_[*option]);
   if (!value.ok()) return refuse(WhyWrong(row, value.status()));
@@ -322,9 +322,9 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
   places_[option] = std::move(place);
 }
 
-// Returns `users` without the lines in which other sources define the same user as the last line,
-// which `source` has just added. Such duplicates occur because CONFIG REWRITE copies the users of
-// all sources into the main file.
+// `source` has just added the last line of `users`. Returns `users` without the lines from other
+// sources that define the same user. Such duplicates occur because CONFIG REWRITE copies the users
+// from all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());
   user_sources_.push_back(source);

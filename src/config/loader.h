@@ -36,7 +36,8 @@ Environment ReadEnvironment();
 // Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
 std::string ResolvePath(const std::string& folder, const std::string& path);
 
-// Not thread-safe. Errors are kConfig, and name the place, the option and what is allowed.
+// Not thread-safe. Errors have the code kConfig, and give the location, the option and the allowed
+// values.
 class Loader {
  public:
   Loader();
@@ -44,20 +45,21 @@ class Loader {
   // Reads the text of a file, and the files that it includes. `path` is for messages.
   Status ReadText(std::string_view text, const std::string& path);
   Status ReadOverrides(std::span<const Override> overrides);
-  // Call it last. Variables do not override flags, but do add lines to repeatable options.
+  // Call this after the other Read methods. Variables do not override flags, but they do add lines
+  // to repeatable options.
   Status ReadVariables(std::span<const Variable> variables);
 
-  // Returns the values by index into Options(). If a file in Redis's form was read, kPath options
-  // start from `dir`, because Redis makes that its working directory.
+  // Returns the values, indexed like Options(). If a redis.conf was read, kPath options are
+  // resolved relative to `dir`, because Redis makes that its working directory.
   std::vector<Value> Values() const;
-  // Returns the folder that relative kPath options start from, or an empty string for the process's
-  // working directory.
+  // Returns the folder against which relative kPath options are resolved, or an empty string for
+  // the process's working directory.
   std::string WorkingDirectory() const;
   // Returns where each option was set last, or an empty string if it has its default.
   const std::vector<std::string>& places() const { return places_; }
-  // Returns the options whose values the environment has replaced.
+  // Returns the options that were set by environment variables.
   const std::vector<size_t>& from_environment() const { return from_environment_; }
-  // Returns log lines about the settings that act differently than in Redis.
+  // Returns warnings about settings that behave differently than in Redis.
   std::vector<std::string> Warnings() const;
 
  private:

@@ -3,12 +3,13 @@
 //
 //   config::Rows FeedRows(FeedOptions& o) {
 //     using namespace config;
-//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis |
-//     kMutable, "Help.")};
+//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded,
+//                 kRedis | kMutable, "Help.")};
 //   }
 //
-// The files, the environment, the command line, CONFIG and the reference all follow from the rows.
-// This header needs no library, so any folder may include it.
+// The row is all that is needed to set the option from a file, the environment, the command line or
+// CONFIG, and to list it in the reference. This header needs no library, so using it adds no link
+// dependency.
 #pragma once
 
 #include <cstdint>
@@ -35,7 +36,7 @@ enum class OptionType : uint8_t {
   kPercentiles,     // numbers from 0 to 100
   kSavePoints,      // pairs of seconds and changes
   kLines,           // text; each repetition of the option adds a line
-  kOutputLimits,    // class, hard limit, soft limit and soft seconds, for any of the three classes
+  kOutputLimits,    // class, hard limit, soft limit and soft seconds, repeated for each class
 };
 
 enum OptionFlag : uint16_t {
@@ -46,9 +47,9 @@ enum OptionFlag : uint16_t {
   // NAME-file, which reads it from a file.
   kSecret = 8,
   kShown = 16,        // CONFIG GET shows this secret, because Redis does.
-  kPath = 32,         // In a redis.conf, a relative path starts from `dir`.
+  kPath = 32,         // In a redis.conf, a relative path is resolved against `dir`.
   kReread = 64,       // Each restart reads the named file again, so it must not be a pipe.
-  kNoEffect = 128,    // An option of Redis whose value is only checked and kept.
+  kNoEffect = 128,    // A Redis option that is validated and stored, but otherwise ignored.
   kRestricted = 256,  // Kiwi allows fewer values than Redis; the error quotes the help.
 };
 
@@ -81,15 +82,15 @@ struct OutputLimits {
 
 struct Value {
   std::string text = {};  // The canonical form, which CONFIG GET shows.
-  // The number, the index of the choice, or one bit for each of kEventClasses.
+  // The numeric value, the index of an enum's choice, or a bit mask over kEventClasses.
   int64_t number = 0;
   std::vector<std::string> words = {};  // For the types with several words or lines.
   OutputLimits limits = {};             // For kOutputLimits.
 };
 
-// Points to the variable that an option sets. A number, a bool or an enum gets Value::number, so
-// the choices of an enum must be in the order of its constants. An option without a field is read
-// by name.
+// Points to the variable that an option sets. A number, a bool or an enum is assigned
+// Value::number, so an enum option must list its choices in the order of the enum's constants. An
+// option without a field is read by name, with Config::GetText and the like.
 struct Field {
   constexpr Field() = default;
   template <typename T>
@@ -172,11 +173,11 @@ using Rows = std::vector<OptionSpec>;
 struct Conflict {
   std::string_view option;  // The option to change.
   std::string reason;
-  std::string allowed = {};    // Completes "use ...". Empty if the reason says it.
-  std::string_view with = {};  // The other option. Its location is shown if `option` is not set.
+  std::string allowed = {};    // Completes "use ...". Empty if `reason` already says what to do.
+  std::string_view with = {};  // The other option, whose location is shown if `option` is unset.
 };
 
-// The functions below make the rows. `name` is "section.name".
+// The functions below build rows. `name` has the form "section.name".
 
 constexpr OptionSpec Row(OptionType type, std::string_view name, Field field,
                          std::string_view fallback, unsigned flags, std::string_view doc,

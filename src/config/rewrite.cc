@@ -20,8 +20,8 @@ std::vector<std::string> Lines(std::string_view text) {
   return lines;
 }
 
-// A rewrite leaves rename-command alone. It never changes at run time, and a rename that is both in
-// the file and on the command line would stop the next start.
+// A rewrite leaves rename-command alone. It never changes at run time, and if a rename were both in
+// the file and on the command line, the next start would fail.
 bool IsRewritten(size_t option) { return option != IndexOf("rename-command"); }
 
 // The longest INI line to write. A longer list continues on indented lines.
@@ -136,7 +136,7 @@ enum class Placement : uint8_t {
   kAtEnd,    // An option moves to the end, where it overrides the included files.
 };
 
-// Rewrites a text in Redis's form.
+// Rewrites a text in the redis.conf format.
 Result<std::string> RewriteDirectives(std::string_view text, std::span<const Value> values,
                                       Placement placement) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<size_t> different, FindDifferences(text, values));

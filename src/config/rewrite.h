@@ -11,10 +11,11 @@
 
 namespace kiwi::config {
 
-// Returns `text` with `values`, which has an element for each of Options(). A line whose value is
-// still right stays as it is. A missing option with a value other than its default is added at the
-// end of its section, or at the end of a file in Redis's form. Included files are read but never
-// changed. Returns kConfig if `text` is invalid, or if the result would not load as `values`.
+// Returns `text` updated to match `values`, which has an element for each of Options(). Lines whose
+// value has not changed are kept as they are. An option that is missing from the text and differs
+// from its default is added at the end of its section, or at the end of a redis.conf. Included
+// files are read but never changed. Returns kConfig if `text` is invalid, or if the result would
+// not load as `values`.
 Result<std::string> RewriteText(std::string_view text, std::span<const Value> values);
 
 }  // namespace kiwi::config

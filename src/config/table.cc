@@ -406,7 +406,8 @@ struct Table {
 
 const Table& GetTable() {
   static const Table* const kTable =
-      new Table;  // Never destroyed, because threads read it during the exit.
+      // Never destroyed, because other threads may still read it while the process exits.
+      new Table;
   return *kTable;
 }
 

@@ -1,9 +1,10 @@
 // The table of all options, and the conversion of their values from and to text. The table is built
-// at its first use and never changes, so all functions are thread-safe. An option is identified by
-// its index in Options().
+// on first use and never changes, so all functions are thread-safe. An option is identified by its
+// index in Options().
 //
 // Redis's options are shown without their section ("port"), and Kiwi's own with it ("raft.fsync").
-// Either may be written either way unless that is ambiguous: "fsync" and "network.port" work too.
+// On input, the section is optional unless the name is ambiguous, so "fsync" and "network.port"
+// work too.
 #pragma once
 
 #include <cstddef>
@@ -42,14 +43,14 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
-// The options of Kiwi's features. They live in folders above this one, so the program supplies them
-// (server/tables.h).
+// The options of Kiwi's features. This folder may not include the features' headers, so the program
+// supplies the options at startup (server/tables.h).
 struct FeatureOptions {
   void (*add_rows)(TableBuilder* table) = nullptr;
   // Checks the rules that span several options, and returns the first violation.
   std::optional<Conflict> (*find_conflict)(std::span<const Value> values) = nullptr;
 };
-// Call this before any other function of this file.
+// Call this before any other function in this file.
 void SetFeatureOptions(FeatureOptions features);
 
 // Returns the options of Redis and Valkey that no feature of Kiwi implements.
@@ -60,8 +61,8 @@ std::span<const Value> DefaultValues();
 
 // Returns the index of an option that must exist, given its shown or its full name.
 size_t IndexOf(std::string_view name);
-// Returns the index of the option with this name or alias, in any letter case, or nullopt if there
-// is none.
+// Returns the index of the option with this name or alias, ignoring case, or nullopt if there is
+// none.
 std::optional<size_t> FindOption(std::string_view name);
 // Looks up a key of an INI file.
 std::optional<size_t> FindOption(std::string_view section, std::string_view name);
@@ -81,7 +82,8 @@ bool HasFileOption(const OptionSpec& row);
 // Returns the name of the environment variable: KIWI_PORT, KIWI_RAFT_SECRET, KIWI_REQUIREPASS_FILE.
 std::string VariableName(size_t option);
 
-// Sets the fields of `rows`. Here and below, `values` has an element for each of Options().
+// Assigns the values to the fields that `rows` point to. Here and below, `values` has an element
+// for each of Options().
 void StoreValues(const Rows& rows, std::span<const Value> values);
 template <typename T>
 T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
@@ -92,11 +94,12 @@ T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
 // Returns the first conflict between the values.
 std::optional<Conflict> FindConflict(std::span<const Value> values);
 
-// The parsers return kInvalidArgument, with Redis's message for CONFIG SET. `current` supplies the
-// parts that the input leaves out: earlier lines, and the other classes of output limits.
+// The parsers below return kInvalidArgument, with the message that Redis uses for CONFIG SET.
+// `current` supplies whatever the input leaves out: the earlier lines of a kLines option, and the
+// output limits of the other client classes.
 
-// With `verbatim`, a single value is taken as it is, as in CONFIG SET. Otherwise it is unquoted, as
-// in a file.
+// If `verbatim` is set, a single value is taken literally, as in CONFIG SET. Otherwise quotes are
+// interpreted, as in a file.
 Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current);
 // Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false
@@ -106,8 +109,9 @@ Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string>
 // Returns the option's Value whose `number` field equals `number`, or an error if the option does
 // not allow it.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
-// Parses a secret's file or variable. Quotes have no special meaning. A single value loses its
-// final line breaks, and white space separates several values. Errors never quote `text`.
+// Parses a secret from a file or an environment variable. Quotes have no special meaning. Trailing
+// line breaks are removed from a single value, and a list is split at white space. Errors never
+// quote `text`.
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
 // Returns the value of a kLines option.

@@ -31,14 +31,14 @@ struct CommandLogEntry {
   std::string client_name;
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class CommandLog {
  public:
   static constexpr size_t kArgsMax = 32;
   static constexpr size_t kArgBytesMax = 128;
 
-  // Sets the smallest CommandLogEntry::amount that is logged. Below 0 nothing is logged, and at 0
-  // everything.
+  // Sets the smallest CommandLogEntry::amount that is logged. A negative threshold disables the
+  // log, and 0 logs every command.
   void SetThreshold(int64_t amount) { threshold_.store(amount); }
   void SetMaxLength(size_t entries);
 
@@ -46,8 +46,8 @@ class CommandLog {
     const int64_t threshold = threshold_.load(std::memory_order_relaxed);
     return threshold >= 0 && amount >= threshold;
   }
-  // Adds an entry, with `args` cut to kArgsMax and kArgBytesMax. The caller must have replaced
-  // secrets (commands/core/redact.h).
+  // Adds an entry, with `args` truncated to kArgsMax and kArgBytesMax. The caller must have
+  // redacted secrets (commands/core/redact.h).
   void Record(std::span<const std::string_view> args, int64_t amount, int64_t unix_s,
               std::string_view client_address, std::string_view client_name);
 
@@ -63,7 +63,6 @@ class CommandLog {
   std::deque<CommandLogEntry> entries_ KIWI_GUARDED_BY(mu_);  // Newest first.
 };
 
-// Holds one log of each kind.
 class CommandLogs {
  public:
   CommandLog& operator[](CommandLogKind kind) { return logs_[static_cast<size_t>(kind)]; }
@@ -73,10 +72,10 @@ class CommandLogs {
 };
 
 // Passes the slow and large calls that CommandRecorder reports to the command logs and the latency
-// monitor. The class is thread-safe.
+// monitor. Thread-safe.
 class SlowCallRecorder {
  public:
-  // The collaborators must outlive every call.
+  // The collaborators must outlive all calls to this object.
   SlowCallRecorder(request::CommandRecorder* recorder, CommandLogs* logs, LatencyMonitor* latency,
                    Clock* clock);
 

@@ -29,7 +29,7 @@ namespace {
 // outside the alphabet.
 std::optional<std::string> DecodeBase64(std::string_view text) {
   while (text.ends_with('=')) text.remove_suffix(1);
-  // OpenSSL would take '=' for a zero digit at any position.
+  // OpenSSL would decode an '=' at any position as a zero digit.
   if (text.find('=') != std::string_view::npos) return std::nullopt;
   std::string padded(text);
   padded.resize((text.size() + 3) / 4 * 4, 'A');  // OpenSSL decodes only groups of four digits.
@@ -39,11 +39,11 @@ std::optional<std::string> DecodeBase64(std::string_view text) {
                                    static_cast<int>(padded.size()));
   // A shorter result means that OpenSSL has skipped characters, such as blanks, at either end.
   if (std::cmp_not_equal(size, out.size())) return std::nullopt;
-  out.resize(text.size() * 3 / 4);  // Drops the bytes that stand for the padding.
+  out.resize(text.size() * 3 / 4);  // Drops the bytes decoded from the padding.
   return out;
 }
 
-// Returns the text after `scheme`, which matches in any case, or nullopt for another scheme.
+// Returns the text after `scheme`, which is case-insensitive, or nullopt for another scheme.
 std::optional<std::string_view> AfterScheme(std::string_view header, std::string_view scheme) {
   if (header.size() <= scheme.size() || header[scheme.size()] != ' ') return std::nullopt;
   const auto same = [](char a, char b) { return (a | 0x20) == (b | 0x20); };
@@ -98,7 +98,7 @@ bool RateLimit::Take(int64_t now_ns) {
 namespace {
 
 constexpr size_t kRequestBytesMax = 8192;
-// A browser may load nothing but this endpoint's own files, and may not turn strings into markup.
+// A browser may load only this endpoint's own files, and scripts may not turn strings into markup.
 constexpr const char* kContentSecurityPolicy =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -109,7 +109,7 @@ void AddHeader(MHD_Response* response, const char* name, const char* value) {
 }
 
 MHD_Result Send(MHD_Connection* connection, const HttpAnswer& answer) {
-  // libmicrohttpd copies the body; it leaves it out for HEAD.
+  // libmicrohttpd copies the body, and omits it from the response to a HEAD request.
   MHD_Response* const response = MHD_create_response_from_buffer(
       answer.body.size(), const_cast<char*>(answer.body.data()), MHD_RESPMEM_MUST_COPY);
   if (response == nullptr) return MHD_NO;  // Closes the connection.
@@ -220,7 +220,8 @@ struct HttpEndpoint::Impl {
   static void OnConnection(void* self, MHD_Connection* connection, void** context,
                            MHD_ConnectionNotificationCode what);
   void EvictIfFull() KIWI_REQUIRES(mu);
-  // Returns nullopt if the connection was suspended. Its request comes again when it is resumed.
+  // Returns nullopt if the connection was suspended. libmicrohttpd repeats the call after resuming
+  // it.
   std::optional<HttpAnswer> AnswerTo(MHD_Connection* connection, std::string_view method,
                                      std::string_view path) KIWI_EXCLUDES(mu);
   std::optional<int> Admit(MHD_Connection* connection, Audience audience) KIWI_EXCLUDES(mu);
@@ -237,7 +238,7 @@ struct HttpEndpoint::Impl {
   Mutex mu;
   CondVar resumer_needed;
   bool stopping KIWI_GUARDED_BY(mu) = false;
-  std::vector<Client> clients KIWI_GUARDED_BY(mu);  // The oldest comes first.
+  std::vector<Client> clients KIWI_GUARDED_BY(mu);  // Oldest first.
   // The clients passed to AddClient, by descriptor, until OnConnection takes them.
   std::map<int, std::shared_ptr<const GatewayClient>> added KIWI_GUARDED_BY(mu);
   Credentials credentials KIWI_GUARDED_BY(mu);
@@ -301,8 +302,9 @@ void HttpEndpoint::Impl::ResumeUntilStopped() {
   }
 }
 
-// Returns 200, or the status of the refusal. Only authorized requests count against the rate
-// limits, so that unauthenticated connections cannot use them up.
+// Returns 200, the HTTP status of the refusal, or nullopt if the connection was suspended. Only
+// authorized requests count against the rate limits, so that unauthenticated connections cannot use
+// them up.
 std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
   if (audience == Audience::kAnybody) return 200;
   const char* const header =
@@ -311,8 +313,8 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
   Client& client = *std::ranges::find(clients, connection, &Client::connection);
   if (!client.authorized) {
     client.authorized = Authorized(credentials, header != nullptr ? header : "");
-    // A request without credentials is not throttled: it is no guess, and every browser's first
-    // request has none.
+    // A request without credentials is not throttled, because it is not a guess, and every browser
+    // starts with one.
     const int64_t now_ms = NowMs();
     const int64_t delay_ms =
         header != nullptr ? logins.Count(client.source, *client.authorized, now_ms) : 0;

@@ -1,11 +1,11 @@
 // A small HTTP server for metrics. It has fixed paths, accepts only GET and HEAD, and runs on its
-// own thread, which never waits for a single client.
+// own thread, which never blocks on a client.
 //
-// The cost of a hostile client is bounded. A request of more than 8 KiB, or a timeout, closes the
-// connection. Each connection carries one request, and no file is ever read from the disk. Requests
-// beyond the rate limit get 429 without any work. The rules of base/unauthenticated.h delay the
-// answers to guessed credentials, and choose the connection to close when a new one arrives, so
-// slow clients cannot lock out a fast one.
+// The damage that a hostile client can do is bounded. A request of more than 8 KiB, or a timeout,
+// closes the connection. Each connection carries one request, and no file is ever read from the
+// disk. Requests beyond the rate limit get a 429 without being processed. The rules in
+// base/unauthenticated.h delay the responses to guessed credentials, and choose which connection to
+// evict when a new one arrives at the limit, so slow clients cannot lock out a fast one.
 #pragma once
 
 #include <atomic>
@@ -41,7 +41,7 @@ bool Authorized(const Credentials& credentials, std::string_view header);
 // Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
 bool ReachableFromOutside(std::string_view numeric_address);
 
-// A token bucket that holds one second's worth of tokens. The class is not thread-safe.
+// A token bucket that holds one second's worth of tokens. Not thread-safe.
 class RateLimit {
  public:
   explicit RateLimit(int64_t per_second) : per_second_(per_second) {}
@@ -78,7 +78,7 @@ struct HttpAnswer {
   std::string body;
 };
 
-// Counts the requests by their answer.
+// Request counts, by outcome.
 struct HttpStats {
   uint64_t answered = 0;
   uint64_t unauthorized = 0;  // 401
@@ -93,21 +93,21 @@ struct GatewayClient {
   std::atomic<Evictable::Stage> stage{Evictable::Stage::kSilent};
 };
 
-// The class is thread-safe, except for Start and Stop.
+// Thread-safe, except for Start and Stop.
 class HttpEndpoint {
  public:
   enum class Audience : uint8_t {
     kTools,
-    // Browsers have a rate limit of their own, so that open pages cannot make a scrape fail.
+    // Browsers have a separate rate limit, so that open status pages cannot make a scrape fail.
     kBrowsers,
-    // For health probes: needs no credentials and has no rate limit, so that other clients cannot
-    // make a probe fail. Its answer must be cheap and must tell no secret.
+    // For health probes. No credentials are needed and no rate limit applies, so that other clients
+    // cannot make a probe fail. The response must be cheap and must not reveal any secret.
     kAnybody,
   };
 
   struct Route {
     std::string path;                    // "/metrics"
-    std::function<HttpAnswer()> answer;  // The endpoint's thread calls it.
+    std::function<HttpAnswer()> answer;  // Called on the endpoint's thread.
     Audience audience = Audience::kTools;
   };
 
@@ -119,7 +119,7 @@ class HttpEndpoint {
 
   // Returns the errors of CheckBind, or kNetwork if it cannot listen on the address.
   Status Start();
-  void Stop();  // Waits for the request in progress. Further calls do nothing.
+  void Stop();  // Waits for the request in progress. Idempotent.
   int port() const;
 
   // Takes ownership of a connected unix socket, and serves it. The endpoint must be running.
@@ -134,9 +134,8 @@ class HttpEndpoint {
   std::unique_ptr<Impl> impl_;
 };
 
-// Returns the routes of the status page: "/", the files of the folder `page` and Chart.js, which
-// the build embeds in the program, and the path at which the page polls `scrape` for all of its
-// figures.
+// Returns the routes of the status page: "/", the static files that the build embeds in the program
+// (the folder `page` and Chart.js), and /page/metrics, which the page polls and `scrape` answers.
 std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
 
 }  // namespace kiwi::monitoring

@@ -1,4 +1,5 @@
-// INFO chooses the sections. The features supply their fields (base/metrics/report.h).
+// The INFO command. It only selects the sections; each feature supplies its own fields
+// (base/metrics/report.h).
 
 #include "base/metrics/report.h"
 #include "commands/core/args.h"

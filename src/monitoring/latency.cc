@@ -65,12 +65,13 @@ size_t LatencyMonitor::Reset(std::span<const std::string_view> events) {
 
 namespace {
 
-// A write of the log that takes this long causes a warning, whatever the monitor's threshold.
+// A Raft log write that takes this long causes a warning, regardless of the monitor's threshold.
 constexpr int64_t kSlowWriteNs = 200'000'000;
 // A wait of this length counts as a stall.
 constexpr int64_t kStallNs = 1'000'000'000;
 
-// Returns why the queued writes do not enter the log, or an empty text if the log is not the cause.
+// Returns why queued writes cannot be appended to the Raft log, or an empty string if the log is
+// not the cause.
 std::string_view WhyWritesWait(raft::Node& node) {
   if (node.proposer().queue().empty()) return {};
   const raft::CheckpointScheduler& checkpoints = node.checkpoints();
@@ -203,7 +204,8 @@ void Graph(Context& ctx) {
   const int64_t now_s = ctx.server->clock->WallMs() / 1000;
   const auto age = [now_s](const LatencySample& sample) {
     return std::to_string(
-        std::max<int64_t>(now_s - sample.unix_s, 0));  // The clock may have been set back.
+        // Clamp the age at 0, because the clock may have been set back.
+        std::max<int64_t>(now_s - sample.unix_s, 0));
   };
   text += "oldest: " + age(samples.front()) + " s ago, newest: " + age(samples.back()) + " s ago\n";
   ctx.reply.Verbatim(text);

@@ -35,10 +35,10 @@ struct LatencyEvent {
   int64_t count = 0;
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class LatencyMonitor {
  public:
-  static constexpr size_t kHistoryMax = 160;  // Samples of each event.
+  static constexpr size_t kHistoryMax = 160;  // Samples kept per event.
   static constexpr size_t kEventsMax = 64;    // Further events are ignored.
 
   void SetThresholdMs(int64_t ms) { threshold_ms_.store(ms, std::memory_order_relaxed); }
@@ -64,7 +64,7 @@ class LatencyMonitor {
 };
 
 // Notices when writes wait for a slow disk, for slow members or for a checkpoint, and reports that
-// to the latency monitor and the log. The class is not thread-safe.
+// to the latency monitor and the log. Not thread-safe.
 class StallWatch {
  public:
   // The pointers must outlive the watch. `has_peers` is true if commits may depend on other nodes.
@@ -82,11 +82,11 @@ class StallWatch {
   LatencyMonitor* const latency_;
   const std::string log_dir_;
   const bool has_peers_;
-  int64_t slowest_ns_ = 0;  // The slowest write of the log since the last warning.
+  int64_t slowest_ns_ = 0;  // The slowest Raft log write since the last warning.
   LogLimiter slow_warnings_{60'000};
   LogLimiter stall_warnings_{5'000};  // Separate, so that slow writes cannot hide a stall.
   std::string_view queue_cause_;      // Empty unless writes waited at the last tick.
-  int64_t queue_since_ns_ = 0;        // When that cause began.
+  int64_t queue_since_ns_ = 0;        // When queue_cause_ was first seen.
   LogLimiter queue_warnings_{5'000};
 };
 

@@ -1,4 +1,4 @@
-// MEMORY, and the statistics of the memory of the process.
+// The MEMORY command, and the memory statistics of the process.
 
 #include <algorithm>
 #include <string>
@@ -87,7 +87,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
 namespace kiwi::commands {
 namespace {
 
-// Each value knows its exact size, so SAMPLES is checked and then ignored.
+// MEMORY USAGE. Each value knows its exact size, so SAMPLES is validated and then ignored.
 void Usage(Context& ctx) {
   ArgParser parser(ctx.args, 3);
   while (parser.More()) parser.Require(parser.Eat("samples", 1) && parser.Int() >= 0);

@@ -20,9 +20,9 @@ namespace kiwi::monitoring {
 
 // --- HttpsGateway ---
 
-// Terminates TLS for the metrics endpoint, on its own threads. Debian builds libmicrohttpd with
-// GnuTLS, which would not follow this server's TLS options. One thread starts and destroys the
-// gateway.
+// Terminates TLS for the metrics endpoint, on its own threads. The gateway exists because Debian
+// builds libmicrohttpd with GnuTLS, which would not follow this server's TLS options. Start and the
+// destructor must run on the same thread.
 class HttpsGateway {
  public:
   // Listens at the address in `options`. The store and the endpoint must outlive the gateway.
@@ -49,7 +49,7 @@ class HttpsGateway {
 
 namespace {
 
-// Copies bytes between a client and the endpoint. It deletes itself when both have closed.
+// Copies bytes between a client and the endpoint, and deletes itself when both have closed.
 class HttpBridge final : public net::Connection::Handler {
  public:
   HttpBridge(net::Connection* client, net::Connection* endpoint,
@@ -71,7 +71,7 @@ class HttpBridge final : public net::Connection::Handler {
     from.input().Consume(bytes.size());
   }
   void OnDrained(net::Connection&) override {}
-  // A client that has closed its side still gets the answer.
+  // A client that has half-closed its connection still gets the response.
   void OnEndOfInput(net::Connection& connection) override {
     if (&connection == endpoint_) Handler::OnEndOfInput(connection);
   }
@@ -151,7 +151,7 @@ size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
   return static_cast<size_t>(std::max<int64_t>(1, retention_s * 1000 / interval_ms));
 }
 
-// Returns the routes /livez and /readyz, which anybody may request (docs/decisions/069).
+// Returns the routes /livez and /readyz, which need no credentials (docs/decisions/069).
 std::vector<HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready) {
   const auto readiness = [ready = std::move(ready)] {
     return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};

@@ -32,7 +32,7 @@ struct MetricsOptions {
 // Returns the error with which MetricsService::Start would refuse the options.
 Status CheckMetrics(const MetricsOptions& options);
 
-// The class is thread-safe, except for Start and Stop.
+// Thread-safe, except for Start and Stop.
 class MetricsService {
  public:
   // The pointers must be valid from Start until Stop.
@@ -53,7 +53,7 @@ class MetricsService {
                  const metrics::Registry* registry);
   ~MetricsService();  // Calls Stop.
 
-  // Fails as HttpEndpoint::Start does.
+  // Returns the same errors as HttpEndpoint::Start.
   Status Start();
   void Stop();
 
@@ -83,15 +83,14 @@ class MetricsService {
   ServiceThread thread_;
 };
 
-// Answers the probes on the metrics port while the server loads its data, which may take minutes. A
-// supervisor can thus tell a node that is loading from one that hangs. The class is not
-// thread-safe.
+// Answers the probes on the metrics port while the server loads its data, which may take minutes.
+// This lets a supervisor tell a node that is loading from one that hangs. Not thread-safe.
 class LoadingEndpoint {
  public:
   LoadingEndpoint();
   ~LoadingEndpoint();  // Calls Stop.
 
-  // Does nothing without a metrics port. Fails as MetricsService::Start would.
+  // Does nothing if there is no metrics port. Returns the same errors as MetricsService::Start.
   Status Start(const MetricsOptions& options, std::shared_ptr<const tls::Store> certificates);
   // Frees the port for MetricsService.
   void Stop();

@@ -32,12 +32,11 @@ namespace kiwi::monitoring {
 struct OtlpAnswer {
   long status = 0;  // 0 if the collector has not answered.
   std::string body;
-  std::string error;  // Empty after a complete answer. Never quotes the collector.
+  std::string error;  // Empty after a complete response. Never contains the collector's text.
 };
 
-// Posts requests to a collector over HTTP or HTTPS, with libcurl. It follows no redirection, uses
-// no proxy, and limits the duration of a request and the size of its answer. The class is not
-// thread-safe.
+// Posts requests to a collector over HTTP or HTTPS, with libcurl. It follows no redirects, uses no
+// proxy, and limits the duration of a request and the size of the response. Not thread-safe.
 class OtlpClient {
  public:
   // Returns kConfig if the target is malformed. It does not connect yet.
@@ -318,7 +317,7 @@ void OtlpExporter::Stop() {
   thread_.Stop();
 }
 
-// The thread polls, so that adding a span never costs a wake-up.
+// The thread polls the queue, so that adding a span never has to wake it.
 void OtlpExporter::Run() {
   for (bool running = true; running;) {
     running = thread_.Sleep(std::chrono::milliseconds(kExportIntervalMs));

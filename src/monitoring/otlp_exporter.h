@@ -1,5 +1,5 @@
-// Sends the spans of a queue to an OpenTelemetry collector, on a thread of its own. The collector
-// can delay only this thread. Meanwhile the queue fills, and then drops new spans.
+// Sends queued spans to an OpenTelemetry collector, on a dedicated thread. A slow collector delays
+// only this thread: the queue then fills up, and further spans are dropped.
 #pragma once
 
 #include <atomic>
@@ -44,7 +44,7 @@ class OtlpExporter {
 
   // Enables the queue, if the options name a collector.
   Status Start(uint64_t node_id);
-  // Sends the remaining spans for at most a quarter of a second.
+  // Spends at most a quarter of a second sending the remaining spans.
   void Stop();
 
   void AddStats(metrics::Report& out) const;
@@ -62,8 +62,8 @@ class OtlpExporter {
   std::unique_ptr<OtlpClient> client_;
   LogLimiter warnings_{60'000};
   std::atomic<uint64_t> exported_{0};
-  std::atomic<uint64_t> failed_{
-      0};  // Spans that the collector has refused, or that did not reach it.
+  std::atomic<uint64_t> failed_{// Spans that the collector refused or never received.
+                                0};
   std::atomic<int64_t> deadline_ns_{kNever};  // Set by Stop.
   ServiceThread thread_;
 };

@@ -15,13 +15,13 @@
 
 namespace kiwi::monitoring {
 
-// Reports the memory of the process, and remembers its peak. The class is thread-safe.
+// Reports the memory usage of the process, and remembers its peak. Thread-safe.
 class MemoryMonitor {
  public:
   // The keyspace must outlive the monitor.
   explicit MemoryMonitor(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
 
-  // Notes the bytes that are allocated now, and returns the highest value so far.
+  // Records the number of bytes that are allocated now, and returns the highest value so far.
   uint64_t RecordPeak(uint64_t used_bytes);
   void AddStats(metrics::Report& out);
 
@@ -29,12 +29,13 @@ class MemoryMonitor {
   keyspace::Keyspace& keyspace_;
   std::atomic<uint64_t> peak_bytes_{0};
   std::atomic<uint64_t> startup_bytes_{
-      0};  // Set by the first report to all memory except the dataset.
+      // All memory except the dataset, measured at the first report.
+      0};
 };
 
 struct Services {
-  // The pointers must outlive the struct. `add_stats` adds the rows of all features, this one
-  // included.
+  // The pointers must outlive the struct. `add_stats` adds the statistics of all features,
+  // including those of this folder.
   Services(const MetricsOptions& options, const MetricsService::Sources& sources,
            request::CommandRecorder* recorder, std::string log_dir,
            std::function<void(metrics::Report&)> add_stats)

@@ -59,7 +59,7 @@ Status ClientPorts::Start(const PortNumbers& ports) {
 }
 
 Status ClientPorts::MoveTo(PortKind kind, int port) {
-  Listener old;  // Closes after the lock is released.
+  Listener old;  // Declared first, so that it closes after the lock is released.
   MutexLock lock(mu_);
   if (port == ports_[kind]) return {};
   KIWI_ASSIGN_OR_RETURN(Listener fresh, ListenOnPort(kind, port));
@@ -107,7 +107,7 @@ void ClientPorts::KeepAcrossExec() const {
 }
 
 void ClientPorts::Close() {
-  // The listeners close after the lock is released.
+  // Declared before the lock, so that the listeners close after it is released.
   std::map<PortKind, Listener> tcp;
   Listener unix;
   MutexLock lock(mu_);

@@ -44,31 +44,30 @@ struct AcceptorOptions {
 
 config::Rows AcceptorRows(AcceptorOptions& o);
 
-// Owns the TCP ports, which may change while the server runs, and the unix socket. The class is
-// thread-safe.
+// Owns the TCP ports, which may change while the server runs, and the unix socket. Thread-safe.
 class ClientPorts {
  public:
   // Receives each accepted socket. Clients of the unix socket count as kPlain.
   using Accept = std::function<void(PortKind kind, int fd)>;
 
-  // Accepts on `loop`, which must outlive this object. The port in `options` is not used. While
-  // `accepts` returns false, clients wait in the backlog.
+  // Accepts connections on `loop`, which must outlive this object. The port in `options` is not
+  // used. While `accepts` returns false, clients wait in the backlog.
   ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept,
               std::function<bool()> accepts = nullptr);
   ~ClientPorts();  // Calls Close.
 
   // Binds all sockets. Call it once.
   Status Start(const PortNumbers& ports) KIWI_EXCLUDES(mu_);
-  // Moves the listener of `kind` to `port`, or closes it if `port` is 0. Connected clients stay.
-  // After an error, nothing has changed.
+  // Moves the listener of `kind` to `port`, or closes it if `port` is 0. Existing connections are
+  // not affected. On error, nothing changes.
   Status MoveTo(PortKind kind, int port) KIWI_EXCLUDES(mu_);
-  // Moves all TCP listeners to other addresses. New clients are refused for a moment, and connected
-  // ones stay. After an error, the old addresses are bound again. It must not run concurrently with
-  // MoveTo.
+  // Moves all TCP listeners to other addresses. New clients are refused for a moment, but existing
+  // connections are not affected. On error, the old addresses are bound again. Must not run
+  // concurrently with MoveTo.
   Status Rebind(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
   // Keeps the TCP ports open while the process restarts. Call it before Close.
   void KeepAcrossExec() const KIWI_EXCLUDES(mu_);
-  // Stops accepting clients. Further calls do nothing.
+  // Stops accepting clients. Idempotent.
   void Close() KIWI_EXCLUDES(mu_);
 
   int port(PortKind kind) const KIWI_EXCLUDES(mu_);
@@ -94,10 +93,10 @@ class ClientPorts {
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
 };
 
-// The class is thread-safe, except for Listen and Close. It must outlive its sessions.
+// Thread-safe, except for Listen and Close. Must outlive its sessions.
 class Acceptor {
  public:
-  // The collaborators must outlive every call.
+  // The collaborators must outlive all calls to this object.
   Acceptor(connection::ClientRegistry* registry, backup::BackupFetches* backup_fetches,
            sentinel::SentinelService* sentinel, const tls::Store* tls, Clock* clock,
            request::SessionServices services);
@@ -106,22 +105,22 @@ class Acceptor {
   // true. Call it once.
   Status Listen(net::Loop* loop, const net::ListenerOptions& options, const PortNumbers& ports,
                 std::function<bool()> accepts);
-  // Stops accepting; connected clients stay. Call it before the loop is destroyed.
+  // Stops accepting clients, but keeps existing connections. Call it before the loop is destroyed.
   void Close();
   // Returns the listening sockets, which exist only after Listen.
   ClientPorts& ports() { return *ports_; }
 
   size_t max_clients() const { return max_clients_; }
   uint64_t failed_handshakes() const { return failed_handshakes_; }
-  // Applies maxclients, protected-mode and tcp-keepalive, but no addresses. Call it before Listen,
-  // and after changes.
+  // Applies maxclients, protected-mode and tcp-keepalive, but not the addresses or ports. Call it
+  // before Listen, and whenever the options change.
   void SetOptions(const AcceptorOptions& options);
 
  private:
-  // Counts a new client, or closes `fd` and returns false if there are too many.
+  // Takes a client slot. If maxclients is reached, closes `fd` and returns false.
   bool Admit(int fd, bool tls);
-  // Creates the socket's connection on `loop`. If that fails, returns null and undoes the count of
-  // Admit.
+  // Creates the socket's connection on `loop`. On failure, returns null and releases the client
+  // slot that Admit took.
   net::Connection* Connect(net::Loop& loop, const net::Socket& socket);
   void Accept(PortKind kind, int fd);
   void OnHandshakeFailed(const std::string& peer, const Status& reason);
@@ -147,7 +146,7 @@ class Acceptor {
   std::atomic<int> tcp_keepalive_s_{0};
   std::atomic<size_t> max_clients_{0};
   std::atomic<uint64_t> failed_handshakes_{0};
-  net::Handshaker handshaker_{"kiwi-tls", SIZE_MAX};  // Only maxclients limits its work.
+  net::Handshaker handshaker_{"kiwi-tls", SIZE_MAX};  // Limited only by maxclients.
 };
 
 }  // namespace kiwi::server

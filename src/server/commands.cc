@@ -24,8 +24,9 @@
 namespace kiwi::commands {
 namespace {
 
-// Lets the pool replace this worker while it waits for a configuration change. Such changes run one
-// at a time, and in a sharded cluster the running one may wait long for shard 1.
+// Lets the pool start a substitute for this worker while it waits for a configuration change. Such
+// changes run one at a time, and in a sharded cluster the current one may wait a long time for
+// shard 1.
 std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;

@@ -40,13 +40,12 @@
 
 namespace kiwi::server {
 
-// Callbacks to the process that hosts a server. Any thread may call the first two, so those must
-// not block.
+// Callbacks to the process that hosts a server. request_shutdown and request_restart may be called
+// from any thread, so they must not block.
 struct ProcessHooks {
   std::function<void()> request_shutdown;
   std::function<void()> request_restart;
-  // Server::Start calls this once the data are loaded, before it binds the metrics port. It may
-  // wait.
+  // Server::Start calls this once the data is loaded, before it binds the metrics port. May block.
   std::function<void()> loaded = [] {};
   Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };
@@ -79,7 +78,8 @@ struct Components {
   membership::ClusterConfig cluster_config;
   const std::string run_id = RandomId();
   int64_t started_unix_ms = 0;
-  int64_t started_ns = 0;  // Monotonic. Server::Start sets it and started_unix_ms.
+  // Monotonic time. Server::Start sets both start times.
+  int64_t started_ns = 0;
 
   request::Stats stats;
   request::StageStats stages;

@@ -1,5 +1,5 @@
-// As in Redis, DEBUG is one command, whose subcommands are not in the command table. So it declares
-// no keys, and takes its locks through KeyspaceView::Read.
+// As in Redis, DEBUG is a single command whose subcommands are not in the command table. It
+// therefore declares no keys, and takes its locks through KeyspaceView::Read.
 
 #include "server/debug.h"
 
@@ -328,8 +328,8 @@ void Populate(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Kiwi's lists have no such threshold. Redis's tests set it, so the command only checks its
-// argument.
+// DEBUG QUICKLIST-PACKED-THRESHOLD. Kiwi's lists have no such threshold, but Redis's tests set it,
+// so the subcommand only validates its argument.
 void QuicklistPackedThreshold(Context& ctx) {
   uint64_t bytes = 0;
   if (!ParseMemorySize(ctx.args[2], &bytes) || bytes >= uint64_t{1} << 32) {
@@ -354,7 +354,7 @@ Status ReloadCheckpoint(server::Components& parts) {
   return status;
 }
 
-// Serves RELOAD and LOADAOF, because Kiwi has no append-only file.
+// Implements both RELOAD and LOADAOF, because Kiwi has no append-only file.
 void Reload(Context& ctx) {
   const Status status = ReloadCheckpoint(*ctx.server->components);
   if (!status.ok()) return ctx.reply.Error("ERR cannot reload: " + std::string(status.message()));

@@ -21,7 +21,7 @@ class DebugPauses {
   void ReleaseStripes() { stripe_releases_.fetch_add(1); }
   int stripe_holders() const { return stripe_holders_.load(); }
 
-  // Waits while reads are paused. Each step of a long read calls it.
+  // Blocks while DEBUG PAUSE-READS is in effect. Called before each step of a long read.
   void BeforeDeferredReply();
   void PauseReads(bool on) { reads_paused_.store(on); }
   int paused_reads() const { return paused_reads_.load(); }

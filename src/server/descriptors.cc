@@ -15,8 +15,8 @@ namespace kiwi::server {
 namespace {
 
 constexpr int64_t kMinClients = 16;
-// Standard streams, the log file, listening sockets, locks, /proc, and files of rewrites and
-// backups.
+// The server's own descriptors: standard streams, the log file, listening sockets, locks, /proc,
+// and the files written by CONFIG REWRITE and backups.
 constexpr int64_t kOwnFiles = 48;
 constexpr int64_t kFilesPerLoop = 2;
 // A storage backend's files other than its tables: logs, manifests, folders.
@@ -24,10 +24,10 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Outgoing connections to other nodes. The transport limits the incoming ones.
 constexpr int64_t kToPeers = 32;
-// Connections to and from other shards may each take this fraction (1/32) of the limit of open
-// files.
+// Connections to other shards may use 1/32 of the open file limit, and so may connections from
+// them.
 constexpr int64_t kFilesPerCallLink = 32;
-// Connections to the collector of spans, name lookups and certificate files.
+// Descriptors for tracing: connections to the collector, DNS lookups and certificate files.
 constexpr int64_t kForTracing = 12;
 
 // Returns the hard limit of open files, up to which the process may raise its own limit.

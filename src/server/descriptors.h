@@ -1,5 +1,5 @@
-// Divides the process's file descriptors. Storage, peers and the server itself get theirs first, so
-// that too many clients never make a write fail.
+// Budgets the process's file descriptors. Storage, peers and the server itself get their share
+// first, so that too many clients never make a write fail.
 #pragma once
 
 #include <cstdint>

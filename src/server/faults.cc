@@ -54,8 +54,8 @@ Status NeedsFaultInjectionFs(std::string_view fault) {
               " needs fault.file-layer auto or yes in the configuration, and a restart"};
 }
 
-// Makes this node one end of a link fault that names only one other node. Fails for a link between
-// other nodes, because a node can disturb only its own links.
+// If a link fault names only one other node, fills in this node as the other end. Fails for a link
+// between two other nodes, because a node can inject faults only into its own links.
 Status CompleteEnds(uint64_t self, FaultOrder* order) {
   if (order->from != 0 && order->from == order->to) {
     return {StatusCode::kInvalidArgument, "FROM and TO name the same node"};
@@ -104,7 +104,7 @@ Result<uint64_t> Faults::Inject(const FaultOrder& given) {
   order.from = order.to = options_.node;
   const uint64_t id = links_.TakeId();
   if (order.kind == "crash" || order.kind == "pause") {
-    LogBegin(id, order);  // A dead or stopped process cannot log, so this comes first.
+    LogBegin(id, order);  // Log first, because a dead or stopped process cannot.
     if (order.kind == "crash") Crash();
     const Status paused = PauseProcess(order.amount);
     LogEnd(id, order);

@@ -1,5 +1,5 @@
-// Injects faults into this process for tests, on behalf of the FAULT commands. The object exists
-// only if fault.enabled is set at startup, and outlives everything that it disturbs.
+// Injects faults into this process for tests, on behalf of the FAULT commands. The Faults object
+// exists only if fault.enabled is set at startup, and outlives the components that it affects.
 #pragma once
 
 #include <map>
@@ -23,7 +23,7 @@ struct FaultOptions {
   std::string file_layer;
   std::string boot_id;
   bool poison = false;
-  int probability_percent = 0;                  // The default for faults of links.
+  int probability_percent = 0;                  // The default probability of link faults.
   std::map<std::string, int64_t> amounts = {};  // The default amount of each fault.
 };
 
@@ -32,8 +32,8 @@ std::optional<config::Conflict> FindConflict(const FaultOptions& options);
 
 struct FaultOrder {
   std::string kind;  // In lower case.
-  // The node ids at the ends of a link, or 0 for any. For a fault that concerns no link, Inject
-  // sets both to this node.
+  // The node ids at the ends of a link, or 0 for any node. For other kinds of faults, Inject sets
+  // both to this node.
   uint64_t from = 0;
   uint64_t to = 0;
   double probability = 1.0;  // The chance that a link fault hits a message.
@@ -47,7 +47,7 @@ struct ActiveFault {
   uint64_t hits = 0;  // The number of messages that a link fault has hit.
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class Faults {
  public:
   Faults(Clock* clock, FaultOptions options);
@@ -83,7 +83,8 @@ class Faults {
       KIWI_EXCLUDES(mu_);
   // Starts or ends a clock or disk fault.
   Status SetNodeFault(const FaultOrder& order, bool on);
-  // These two methods record a fault other than a link fault in the server's log and in FAULT.LOG.
+  // These two methods record the start or end of a non-link fault, in the server's log and in
+  // FAULT.LOG.
   void LogBegin(uint64_t id, const FaultOrder& order);
   void LogEnd(uint64_t id, const FaultOrder& order);
   void End(const Entry& entry);

@@ -14,11 +14,10 @@
 
 namespace kiwi::server {
 
-// Gives each net loop its state and timers, and executes queued tasks inline on it. The class is
-// thread-safe.
+// Gives each net loop its state and timers, and executes queued tasks inline on it. Thread-safe.
 class LoopDriver {
  public:
-  // The collaborators must outlive every call.
+  // The collaborators must outlive all calls to this object.
   LoopDriver(request::Engine* engine, scheduler::PriorityChannel* channel,
              request::Backpressure* backpressure, request::Breaker* breaker, pubsub::Pubsub* pubsub,
              Clock* clock);
@@ -39,15 +38,15 @@ class LoopDriver {
   Clock* const clock_;
 };
 
-// Decides whether a net loop or a worker applies committed entries. The class is thread-safe.
+// Decides whether a net loop or a worker applies committed entries. Thread-safe.
 class ApplyDispatcher {
  public:
-  // The collaborators must outlive every call.
+  // The collaborators must outlive all calls to this object.
   ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher, net::LoopPool* loops,
                   scheduler::PriorityChannel* channel);
 
-  // Queues an apply task. A net loop may run it if it is `fast` and inline execution is on.
-  // Otherwise only a worker may.
+  // Queues an apply task. If `fast` is set and inline execution is on, a net loop may run the task;
+  // otherwise only a worker may.
   void Schedule(bool fast);
 
  private:

@@ -37,8 +37,8 @@
 
 // Configures jemalloc. A background thread returns free pages to the system after a second, so that
 // the process does not keep the memory that a checkpoint needed briefly. All threads share one
-// arena, because they take turns as the applier, and one arena cannot reuse the free memory of
-// another.
+// arena: they take turns as the applier, and with separate arenas, one thread could not reuse
+// memory that belongs to another's arena.
 extern "C" {
 extern const char* malloc_conf;
 const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
@@ -47,7 +47,7 @@ const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,
 namespace kiwi::server {
 namespace {
 
-constexpr int kRestart = -1;  // A result of Run that is not an exit code.
+constexpr int kRestart = -1;  // Run returns this instead of an exit code to ask for a restart.
 
 int Fail(const Status& status) {
   std::fprintf(stderr, "kiwi-server: %s\n", std::string(status.message()).c_str());
@@ -65,8 +65,8 @@ class ExitDeadline {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
   }
-  // Makes a forced exit return 0. Call it once the Raft log is closed cleanly: the rest only frees
-  // memory.
+  // Makes a forced exit use the exit code 0. Call it once the Raft log is closed cleanly, because
+  // the rest of the shutdown only frees memory.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
@@ -79,7 +79,7 @@ class ExitDeadline {
   }
 
   std::atomic<int> exit_code_{1};
-  ServiceThread thread_;  // Comes last, because it uses exit_code_.
+  ServiceThread thread_;  // Declared last, because the thread uses exit_code_.
 };
 
 // Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed
@@ -90,10 +90,11 @@ void OpenStandardDescriptors() {
   if (fd >= 0) close(fd);
 }
 
-// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed
-// certificates. SIGHUP, and SIGUSR1 from another process, do not stop the server: closed terminals
-// and log rotation send them. These signals are only logged, and writing that line creates the new
-// log file after a rotation.
+// Waits for a signal that stops or restarts the server, and returns it. While waiting, reloads
+// certificates that have changed.
+//
+// SIGHUP, and SIGUSR1 from another process, do not stop the server, because closed terminals and
+// log rotation send them. They are logged, which also creates the new log file after a rotation.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -108,8 +109,8 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   }
 }
 
-// Reads the configuration as a restart would. Fails if that start would fail, or would not find
-// this run's data.
+// Reads the configuration as a restart would. Returns an error if the restart would fail, or would
+// not find the data that this process is using.
 Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
                                             const config::Config& running,
                                             const raft::Membership& remembered) {
@@ -168,8 +169,8 @@ Status MaybeRestore(const config::CommandLine& line, const ServerOptions& option
                             options.peers.sets_users ? &options.users : nullptr, clock);
 }
 
-// Replaces the process by a new run of this program, which inherits the blocked signals. Returns
-// only on failure.
+// Re-executes this program. The new process image inherits the blocked signals. Returns only on
+// failure.
 int Restart(std::vector<std::string> args) {
   std::vector<char*> argv;
   argv.reserve(args.size() + 1);
@@ -213,8 +214,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
   if (const Status s = lua::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
-  // Give the metrics endpoint its own TLS setup while the data load. The server's setup checks the
-  // certificates against the node's host name, which is known only afterwards.
+  // Give the metrics endpoint its own TLS setup while the data is loading. The server's setup
+  // checks the certificates against the node's host name, which is known only after loading.
   const ServerOptions without_cluster;
   if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
     if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);

@@ -85,7 +85,7 @@ std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
   return std::nullopt;
 }
 
-// --- the start ---
+// --- startup ---
 
 PortNumbers PortsOf(const Config& config) {
   const sentinel::SentinelOptions sentinel = config.Read(sentinel::SentinelRows);
@@ -143,8 +143,8 @@ Status CheckMaxClients(const Config& config, const Components& parts) {
               std::to_string(fit)};
 }
 
-// Moves the client ports. A cluster member cannot change its announced ports, because peers
-// redirect clients there.
+// Applies a change of `port` or `tls-port`. A cluster member cannot change its announced ports,
+// because its peers redirect clients to them.
 Status ChangePorts(const Config& config, Components* parts) {
   const PortNumbers ports = PortsOf(config);
   const membership::ClientAddress now =
@@ -156,7 +156,8 @@ Status ChangePorts(const Config& config, Components* parts) {
             "the other nodes send clients to the old port; change it in the configuration file and "
             "restart this node"};
   }
-  // If the TLS port closes, handle it first, because the plain port may take its number.
+  // If the TLS port is being closed, do that first, because the plain port may be moving to its
+  // number.
   std::array kinds = {PortKind::kPlain, PortKind::kTls};
   if (ports[PortKind::kTls] == 0) std::swap(kinds[0], kinds[1]);
   for (const PortKind kind : kinds) {

@@ -1,5 +1,5 @@
-// Connects the configuration with the features: lists their options, builds what a server needs at
-// its start, and passes on the changes of CONFIG SET.
+// Connects the configuration to the features: lists their options, builds the ServerOptions at
+// startup, and applies the changes made by CONFIG SET.
 #pragma once
 
 #include <cstdint>
@@ -28,16 +28,19 @@ namespace kiwi::server {
 
 class Server;
 
-// The options as they were at the start.
+// The options as they were at startup.
 struct ServerOptions {
   datadir::DataDirOptions engine;
   membership::MemberOptions member;
-  std::optional<membership::ClusterOptions> cluster;  // Absent if the node can never have peers.
+  // Absent if the node can never have peers.
+  std::optional<membership::ClusterOptions> cluster;
   identity::Peers peers;
-  membership::ClientAddress client_address;  // The address that the node announces to clients.
-  bool cluster_enabled = false;              // Followers redirect clients to the leader.
-  acl::AclUserTable users;  // The configured users. Those in the cluster's log take precedence.
-  std::string renames;      // See commands::Renames.
+  // The address that the node announces to clients.
+  membership::ClientAddress client_address;
+  bool cluster_enabled = false;  // Followers redirect clients to the leader.
+  // The configured users. Users in the cluster's log take precedence.
+  acl::AclUserTable users;
+  std::string renames;  // See commands::Renames.
   acl::AuditOptions audit;
   AcceptorOptions acceptor;
   PortNumbers ports;
@@ -54,7 +57,8 @@ struct ServerOptions {
   int64_t step_down_timeout_ms = 2'000;  // Time that a stopping leader waits for a successor.
 };
 
-// The two halves of config::FeatureOptions: the rows of all features, and the rules between them.
+// The two functions of config::FeatureOptions. The first adds the option rows of all features, and
+// the second checks the rules that span several options.
 void AddFeatureOptions(config::TableBuilder* table);
 std::optional<config::Conflict> FindFeatureConflict(std::span<const config::Value> values);
 

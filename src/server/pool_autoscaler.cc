@@ -339,7 +339,7 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
   scheduler::PoolScalerOptions& network = options.scaler.network;
   scheduler::PoolScalerOptions& storage = options.scaler.storage;
-  // More loops than cores gain nothing, but a minimum that asks for them is obeyed.
+  // More loops than cores gain nothing, so cap the maximum, but never below the configured minimum.
   network.max = std::max(network.min, std::min(network.max, net::AvailableCores()));
   network.cooldown_max_ms = std::max(network.cooldown_ms, network.cooldown_max_ms);
   storage.grow_sustain_ms = network.grow_sustain_ms;

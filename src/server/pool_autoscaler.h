@@ -34,7 +34,7 @@ AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 // Thread-safe.
 class PoolAutoscaler {
  public:
-  // The objects must outlive the autoscaler. The constructor does not use them.
+  // These objects must outlive the autoscaler. Its constructor only stores the pointers.
   struct Sources {
     net::LoopPool* loops = nullptr;
     scheduler::WorkerPool* workers = nullptr;
@@ -74,7 +74,7 @@ class PoolAutoscaler {
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // The workers' total at the last sample.
   // The last time at which a task finished or the queue was empty.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  ServiceThread thread_;  // Comes last, because it uses the other fields.
+  ServiceThread thread_;  // Declared last, because the thread uses the other fields.
 };
 
 }  // namespace kiwi::server

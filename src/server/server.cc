@@ -21,9 +21,9 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
-// Returns false while clients should wait in the listen backlog instead of getting errors: just
-// before a restart, and for the first seconds while the shard is still being confirmed as up to
-// date.
+// Returns false while clients should wait in the listen backlog instead of getting errors. That is
+// the case just before a restart, and for up to three seconds after startup, while the node waits
+// for confirmation that its shard is up to date.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
@@ -31,9 +31,9 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
   return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
 }
 
-// Keeps redirecting clients after stepping down, until they send nothing more (at most 1 s).
-// Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection
-// leaves unanswered.
+// After stepping down, keeps redirecting clients until they go quiet, for at most a second. Cluster
+// clients learn of a new leader only through MOVED, and report an error for any command that a
+// closed connection leaves unanswered.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
@@ -69,8 +69,9 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // Close the changed user's connections whose login was not yet checked against current users. A
-    // subscriber sends no further command that would trigger the check.
+    // The user has changed, so close its connections whose login has not yet been confirmed against
+    // the cluster's current users. A subscriber may never send another command to trigger that
+    // check.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);
@@ -112,14 +113,17 @@ Status Server::StartComponents() {
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
-  // Bind the ports first, so that a port in use fails before the log is replayed. Accepting starts
-  // with the loops.
-  KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
-      &first, parts_.options.acceptor.listener, parts_.options.ports,
-      [this, since_ns = int64_t{0}]() mutable {
-        if (since_ns == 0) since_ns = parts_.clock->MonotonicNs();  // The replay has ended by now.
-        return AcceptsClients(parts_, since_ns);
-      }));
+  // Bind the ports first, so that a port conflict is reported before the log is replayed. Clients
+  // are not accepted until the loops start.
+  KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(&first, parts_.options.acceptor.listener,
+                                              parts_.options.ports,
+                                              [this, since_ns = int64_t{0}]() mutable {
+                                                // The first call comes after the log replay, so the
+                                                // wait is measured from here.
+                                                if (since_ns == 0)
+                                                  since_ns = parts_.clock->MonotonicNs();
+                                                return AcceptsClients(parts_, since_ns);
+                                              }));
   net::CloseInheritedListeners();
   const scheduler::ScalerOptions pools = parts_.autoscaler.options().scaler;
   parts_.workers.Resize(pools.storage.min);
@@ -146,7 +150,8 @@ Status Server::StartComponents() {
   parts_.cluster_config.ApplyIfAlone();
   parts_.hooks.loaded();
   KIWI_RETURN_IF_ERROR(
-      parts_.monitoring.metrics.Start());  // Metrics are up before the first reply.
+      // Start the metrics endpoint before any client gets a reply.
+      parts_.monitoring.metrics.Start());
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start();
 }

@@ -15,7 +15,7 @@ class RefusingBus;
 
 namespace kiwi::server {
 
-// This much of the shutdown timeout is reserved for syncing the log and joining the threads.
+// The part of the shutdown timeout that is reserved for syncing the log and joining the threads.
 inline constexpr int64_t kClosingMs = 3000;
 
 // One thread constructs, starts and stops the server. Any thread may call the other methods.
@@ -24,14 +24,13 @@ class Server {
   // `config`, `clock` and `hooks.faults` must outlive the server.
   Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
          config::Config* config, Clock* clock, const ProcessHooks& hooks);
-  // Calls Stop.
   ~Server();
 
   // Binds the ports, starts the Raft node, and then accepts clients. After an error the server is
   // stopped.
   Status Start();
   // Refuses new requests, lets running ones finish until kClosingMs before the shutdown timeout,
-  // and joins all threads. Further calls do nothing.
+  // and joins all threads. Idempotent. The destructor calls it.
   void Stop();
 
   void SetShutdownTimeout(int64_t ms) { shutdown_timeout_ms_ = ms; }
@@ -45,7 +44,8 @@ class Server {
 
   Components parts_;
 
-  std::unique_ptr<shards::Sharding> sharding_;  // Null on a node that cannot be part of a shard.
+  // Null on a node that cannot be part of a shard.
+  std::unique_ptr<shards::Sharding> sharding_;
   std::unique_ptr<shards::RefusingBus> no_sharding_;
 
   std::atomic<int64_t> shutdown_timeout_ms_{0};

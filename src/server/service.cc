@@ -23,7 +23,7 @@
 namespace kiwi::server {
 namespace {
 
-// This variable tells a server that has restarted itself that it is in the background already.
+// Set after daemonizing, so that a server that restarts itself does not fork again.
 constexpr const char* kDetachedVariable = "_KIWI_DETACHED";
 
 Status SystemError(const std::string& what) {
@@ -77,7 +77,8 @@ Status Service::Detach() {
     close(ends[1]);
     sigset_t none;
     sigemptyset(&none);
-    pthread_sigmask(SIG_SETMASK, &none, nullptr);  // Unblock signals, so that Ctrl-C ends the wait.
+    // Unblock signals, so that Ctrl-C ends the wait.
+    pthread_sigmask(SIG_SETMASK, &none, nullptr);
     char ready = 0;
     _exit(read(ends[0], &ready, 1) == 1 ? 0 : 1);
   }
@@ -117,8 +118,8 @@ void Service::WritePidFile() {
   }
 }
 
-// Detaches from the terminal, and lets the parent exit. Until now the terminal has shown the errors
-// of the start.
+// Detaches from the terminal, and lets the parent exit. The terminal stays attached until now so
+// that it shows startup errors.
 void Service::ReleaseParent() {
   if (const int null = open("/dev/null", O_WRONLY | O_CLOEXEC); null >= 0) {
     dup2(null, STDOUT_FILENO);

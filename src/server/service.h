@@ -23,7 +23,7 @@ struct ServiceOptions {
   LogFormat log_format = LogFormat::kText;
   std::string log_file;
 
-  // Returns the options of the logger. FindConflict must have found no conflict.
+  // Returns the options of the logger. Requires that FindConflict has accepted these options.
   LogOptions log() const;
 };
 
@@ -62,8 +62,8 @@ class Service {
   int parent_pipe_ = -1;
 };
 
-// Returns the text of the standard input, and makes it readable again for a server that restarts
-// itself.
+// Returns the text of the standard input, and replaces the descriptor with an in-memory copy, so
+// that the server can read it again when it restarts itself.
 Result<std::string> ReadStandardInput();
 
 }  // namespace kiwi::server

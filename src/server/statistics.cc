@@ -22,7 +22,7 @@ namespace kiwi::server {
 namespace {
 
 #ifdef __clang__
-constexpr std::string_view kGccVersion = "0.0.0";  // Redis reports this without GCC.
+constexpr std::string_view kGccVersion = "0.0.0";  // Redis reports this when not built with GCC.
 #else
 constexpr std::string_view kGccVersion = __VERSION__;
 #endif

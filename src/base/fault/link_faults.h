@@ -24,7 +24,7 @@ enum class LinkFaultKind : uint8_t {
   kDrop,       // Raft messages only; service streams must not have gaps
   kPartition,  // Raft messages vanish, service streams break, and the link falls silent
   kDuplicate,  // Raft messages only
-  kReorder,    // Raft messages only: waits up to delay_ms while others pass
+  kReorder,    // Raft messages only; each waits up to delay_ms, so later ones overtake it
 };
 std::string_view LinkFaultKindName(LinkFaultKind kind);  // "delay", "drop" …
 bool ParseLinkFaultKind(std::string_view name, LinkFaultKind* kind);
@@ -51,9 +51,9 @@ struct LinkFaultEvent {
 };
 
 struct LinkVerdict {
-  bool drop = false;  // lost, or the direction is cut
+  bool drop = false;  // the message is lost, or a partition blocks this direction
   bool duplicate = false;
-  bool reorder = false;  // with delay_ms: later messages may pass
+  bool reorder = false;  // later messages may overtake this one during delay_ms
   int64_t delay_ms = 0;
 };
 
@@ -62,9 +62,9 @@ class LinkFaults {
  public:
   explicit LinkFaults(uint64_t seed = 1, Clock* clock = &SystemClock());
 
-  uint64_t Inject(const LinkFaultRule& rule);  // returns the rule's id; ids are never reused
+  uint64_t Inject(const LinkFaultRule& rule);  // Returns the rule's id, which is never reused.
   std::vector<LinkFaultEntry> List() const;    // ascending by id
-  bool Clear(uint64_t id);                     // false: no such rule
+  bool Clear(uint64_t id);                     // Returns false if there is no such rule.
   // Returns the last kEventsKept FAULT commands and the last kEventsKept affected messages, oldest
   // first. The two have separate limits, so that a flood of messages cannot push out the commands.
   std::vector<LinkFaultEvent> Events() const;
@@ -88,7 +88,7 @@ class LinkFaults {
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
 
   static constexpr size_t kEventsKept = 4096;
-  static constexpr size_t kRulesMax = 1024;  // Inject returns 0 beyond this
+  static constexpr size_t kRulesMax = 1024;  // At this limit, Inject fails and returns 0.
 
  private:
   bool Hits(const LinkFaultRule& rule, uint64_t from, uint64_t to) KIWI_REQUIRES(mu_);

@@ -59,12 +59,12 @@ class HistogramCell {
   std::atomic<uint64_t> sum_ns_{0};
 };
 
-// Holds the sums of any number of cells of one layout.
+// The sum of any number of HistogramCells that have the same layout.
 class HistogramSum {
  public:
   struct Bound {
     uint64_t upper_ns = 0;
-    uint64_t cumulative = 0;  // Records below the bound.
+    uint64_t cumulative = 0;  // The number of durations below upper_ns.
   };
 
   // Adds the counts of `cell`. Another thread may record into the cell meanwhile.
@@ -97,7 +97,8 @@ class HistogramSum {
   uint64_t sum_ns_ = 0;
 };
 
-// The largest value since the last Take. One thread at a time may call Note, and any thread Take.
+// Tracks the largest value since the last Take. Only one thread at a time may call Note, but any
+// thread may call Take.
 class Peak {
  public:
   void Note(int64_t value) {
@@ -105,7 +106,8 @@ class Peak {
       value_.store(value, std::memory_order_relaxed);
     }
   }
-  int64_t Take() { return value_.exchange(0, std::memory_order_relaxed); }  // 0 if there was none.
+  // Returns 0 if no value was noted.
+  int64_t Take() { return value_.exchange(0, std::memory_order_relaxed); }
 
  private:
   std::atomic<int64_t> value_{0};

@@ -12,7 +12,7 @@
 
 namespace kiwi::metrics {
 
-// The class is thread-safe.
+// Thread-safe.
 class History {
  public:
   static constexpr std::array<std::string_view, 11> kNames = {
@@ -20,7 +20,7 @@ class History {
       "storage_threads", "backpressure_events", "term",    "commit_index",   "applied_index",
       "lag_entries"};
   using Sample = std::array<int64_t, kNames.size()>;
-  // Keeps the history below 1 MiB, whatever the options say.
+  // Keeps the history below 1 MiB, regardless of the configured size.
   static constexpr size_t kSamplesMax = 10'000;
 
   // Sets the number of samples to keep, which is at least one.

@@ -18,7 +18,7 @@ namespace {
 
 constexpr size_t kLabelBytesMax = 1024;
 
-// Indexed by the bit of the section.
+// Indexed by the position of the Section's bit.
 constexpr std::array<std::string_view, 18> kSectionTitles = {
     "Server",      "TLS",      "Clients", "Memory",       "Persistence", "Stats",
     "Replication", "CPU",      "Modules", "Commandstats", "Errorstats",  "Latencystats",

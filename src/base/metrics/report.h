@@ -1,7 +1,7 @@
 // Collects the statistics for one INFO reply or one scrape.
 //
-// Each feature has an AddStats function, which reads its state once and then states one row for
-// each statistic: the INFO field, the metric, or both, together with the value.
+// Each feature has an AddStats function, which reads the feature's state once and then adds one row
+// for each statistic. A row names the INFO field, the metric, or both, and supplies the value:
 //
 //   const metrics::Rows rows(out, metrics::kInfoRaft | metrics::kPageRaft);
 //   if (!rows) return;
@@ -38,7 +38,7 @@ namespace kiwi::metrics {
 
 class HistogramSum;
 
-// The sections of INFO, in the order of printing, and the pages below /metrics.
+// The sections of INFO, in the order in which they are printed, and the pages under /metrics.
 enum Section : uint32_t {
   kInfoServer = 1u << 0,
   kInfoTls = 1u << 1,
@@ -67,7 +67,7 @@ enum Section : uint32_t {
 using Sections = uint32_t;  // A set of Section bits.
 inline constexpr Sections kInfoSections = kPageRuntime - 1;
 
-// Returns the INFO section with this name in any case, or 0.
+// Returns the INFO section with this name, ignoring case, or 0 if there is none.
 Sections InfoSectionNamed(std::string_view name);
 
 std::string FormatDecimal(double value, int digits);
@@ -76,7 +76,7 @@ std::string HumanBytes(uint64_t bytes);
 // Returns a / b, or 0 if b is 0.
 double Ratio(uint64_t a, uint64_t b);
 
-// An integer, a decimal or a text. Only INFO can show a text.
+// An integer, a decimal number or a string. Strings appear only in INFO, not in metrics.
 class Value {
  public:
   enum class Type : uint8_t { kInteger, kDecimal, kText };
@@ -88,6 +88,7 @@ class Value {
   Value(std::string_view text) : Value(std::string(text)) {}
   Value(const char* text) : Value(std::string(text)) {}
   // NOLINTEND(google-explicit-constructor)
+
   // Returns 100 * part / whole, which INFO prints with a percent sign.
   static Value Percent(uint64_t part, uint64_t whole);
 
@@ -128,10 +129,10 @@ using Labels = std::initializer_list<Label>;
 // The values that the counters of INFO had at the last CONFIG RESETSTAT, by name.
 using Baselines = std::map<std::string, uint64_t, std::less<>>;
 
-// The class is not thread-safe.
+// Not thread-safe.
 class Report {
  public:
-  // If `tls` is set, the addresses in the report name TLS ports.
+  // If `tls` is set, addresses in the report use the nodes' TLS ports.
   explicit Report(Sections wanted, bool tls = false);
   Report(Report&& other) noexcept;
   ~Report();
@@ -153,7 +154,7 @@ class Report {
 
   const Sections wanted_;
   const bool tls_;
-  std::vector<std::vector<Field>> fields_;  // Indexed by the bit of the section.
+  std::vector<std::vector<Field>> fields_;  // Indexed by the position of the Section's bit.
   std::vector<prometheus::MetricFamily> families_;
   std::shared_ptr<const Baselines> baselines_;  // Null before the first reset.
   Baselines* new_baselines_ = nullptr;          // Null except during a reset.
@@ -164,7 +165,7 @@ class Samples {
  public:
   struct Bucket {
     double upper_s = 0;
-    uint64_t cumulative = 0;  // Records at or below the bound.
+    uint64_t cumulative = 0;  // The number of values at or below upper_s.
   };
 
   void Add(Labels labels, const Value& value);
@@ -198,7 +199,7 @@ class Rows {
   bool in_info() const { return (where_ & kInfoSections) != 0; }
   bool in_metrics() const { return (where_ & ~kInfoSections) != 0; }
 
-  // Returns rows whose samples have a further label, and whose fields begin with `prefix`.
+  // Returns a copy that adds a label to every sample, and puts `prefix` before every field name.
   Rows With(std::string_view label, const Value& value, std::string_view prefix = "") const;
   // Returns a copy. If `present` is false, the copy declares its metric families, but adds no
   // samples or fields.
@@ -215,7 +216,7 @@ class Rows {
   // --- INFO and metrics ---
   void Gauge(std::string_view name, const Metric& metric, const Value& value) const;
   void Counter(std::string_view name, const Metric& metric, const Value& value) const;
-  // A counter whose field restarts at CONFIG RESETSTAT. Its metric never decreases.
+  // Adds a counter whose INFO field restarts from 0 at CONFIG RESETSTAT. The metric is not reset.
   void Resettable(std::string_view name, const Metric& metric, uint64_t since_start) const;
   void Resettable(std::string_view name, uint64_t since_start) const;
 
@@ -223,7 +224,8 @@ class Rows {
   void Gauge(const Metric& metric, const Value& value) const;
   void Counter(const Metric& metric, const Value& value) const;
   void Histogram(const Metric& metric, const HistogramSum& sum) const;
-  // Families with any number of samples. `get` is called only for a scrape, and must add no rows.
+  // Add a metric family with any number of samples. `get` is called only during a scrape, and must
+  // not add rows.
   void Gauges(const Metric& metric, Getter get) const;
   void Counters(const Metric& metric, Getter get) const;
   void Histograms(const Metric& metric, Getter get) const;
@@ -239,7 +241,7 @@ class Rows {
   Samples::Common labels_;
 };
 
-// Gives access to the statistics of all features. The class is thread-safe.
+// Collects the statistics of all features. Thread-safe.
 class Registry {
  public:
   // `add_stats` adds the rows of all features. Several threads may call it at once.

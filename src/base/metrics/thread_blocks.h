@@ -1,8 +1,8 @@
 // Keeps one block of counters for each thread. A thread writes only its own block, so recording
 // takes no lock and shares no cache line. Readers sum all blocks.
 //
-// When a thread ends, its block keeps its counts and passes to the next new thread. So nothing is
-// lost or counted twice, and the number of blocks is the largest number of concurrent threads.
+// When a thread exits, its block keeps its counts and is reused by the next new thread. No count is
+// lost or duplicated, and there are never more blocks than the peak number of concurrent threads.
 #pragma once
 
 #include <atomic>
@@ -42,8 +42,8 @@ class ThreadBlocks {
     return *held.block;
   }
 
-  // Calls fn(const Block&) for all blocks, including those of ended threads. Meanwhile a new
-  // thread's first call of Local waits.
+  // Calls fn(const Block&) for all blocks, including those of threads that have exited. While this
+  // runs, a new thread blocks in its first call to Local.
   template <typename Fn>
   void ForEach(Fn fn) const {
     MutexLock lock(shared_->mu);
@@ -56,7 +56,7 @@ class ThreadBlocks {
     const std::function<std::unique_ptr<Block>()> make;
     Mutex mu;
     std::vector<std::unique_ptr<Block>> blocks KIWI_GUARDED_BY(mu);
-    std::vector<Block*> idle KIWI_GUARDED_BY(mu);  // Blocks of ended threads.
+    std::vector<Block*> idle KIWI_GUARDED_BY(mu);  // Blocks of threads that have exited.
   };
   struct Held {
     uint64_t id = 0;
@@ -64,7 +64,7 @@ class ThreadBlocks {
   };
   struct Lease {
     Block* block = nullptr;
-    std::shared_ptr<Shared> shared;  // Keeps the block alive after the instance is destroyed.
+    std::shared_ptr<Shared> shared;  // Keeps the block alive if the ThreadBlocks is destroyed.
 
     static Lease& OfThread() {
       thread_local Lease lease;

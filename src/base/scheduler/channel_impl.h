@@ -16,15 +16,15 @@
 
 namespace kiwi::scheduler {
 
-// One level of the priority channel: a bounded queue, and the tasks that wait for room in it
-// (docs/decisions/053-one-order-per-priority.md). The queue has one FIFO per Affinity, called a
-// lane.
+// One level of the priority channel: a bounded queue, plus the tasks that are waiting because it is
+// full (docs/decisions/053-one-order-per-priority.md). The queue has one FIFO per Affinity, called
+// a lane.
 //
 // Thread-safe. Producers take a short lock, which gives their tasks a total order. Consumers take
-// no lock unless tasks are waiting for room.
+// no lock unless tasks are waiting for space.
 class TaskQueue {
  public:
-  // Numbers of tasks that Admit has moved into the queue. The caller must wake threads for them.
+  // How many tasks Admit has moved into the queue. The caller must wake threads to run them.
   struct Admitted {
     int fast = 0;
     int worker_only = 0;
@@ -32,12 +32,12 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    // The number of tasks from TryPushBehindFast that this pop has released to the workers. The
-    // caller must wake them.
+    // How many tasks from TryPushBehindFast this pop has moved to the workers' lane. The caller
+    // must wake workers to run them.
     int moved = 0;
   };
 
-  // Queues the task and returns true, unless the queue is full or other tasks wait for room.
+  // Queues the task. Returns false if the queue is full or other tasks are waiting for space.
   bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
   // Queues a worker-only task in the FIFO of the fast (kAny) tasks, so that it cannot overtake
   // them. The TryPop that reaches it moves it to the workers' FIFO. Returns false if no fast task
@@ -45,8 +45,8 @@ class TaskQueue {
   bool TryPushBehindFast(Task* task) {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
-  // Lets a task wait for room, after TryPush has refused it. The caller must then call Admit,
-  // because a consumer may have freed a slot meanwhile.
+  // Puts a task that TryPush has refused on the waiting list. The caller must then call Admit,
+  // because a consumer may have freed a slot in the meantime.
   WaitId Wait(Task* task, Affinity affinity) {
     WriterLock lock(mu_);
     task->OnWaitBegins();
@@ -80,9 +80,9 @@ class TaskQueue {
     }
     return popped;
   }
-  // Moves waiting tasks into the queue while it has room, the oldest first. No task is left waiting
-  // beside free room: `popped` and `has_waiting_` are seq_cst, so either a consumer sees the new
-  // task or its producer sees the room.
+  // Moves waiting tasks into the queue, oldest first, until it is full. A task never keeps waiting
+  // while there is space: `popped` and `has_waiting_` are seq_cst, so either a consumer sees the
+  // waiting task or its producer sees the free slot.
   Admitted Admit() {
     Admitted admitted;
     if (!has_waiting_.load(std::memory_order_seq_cst)) [[likely]]
@@ -95,8 +95,8 @@ class TaskQueue {
     }
     return admitted;
   }
-  // Sets the maximum number of queued tasks. The caller must then call Admit, in case there is more
-  // room now.
+  // Sets the maximum number of queued tasks. The caller must then call Admit, in case waiting tasks
+  // now fit.
   void SetCapacity(size_t tasks) {
     WriterLock lock(mu_);
     capacity_ = tasks;
@@ -183,7 +183,7 @@ class SleepGate {
   // first publish its work with a seq_cst operation.
   void Wake(int n);
 
-  // Sleeps until Wake is called, but at most timeout_ms. Calls `has_work` after incrementing
+  // Sleeps until Wake is called, for at most timeout_ms. Calls `has_work` after incrementing
   // waiting_, so no task is missed: either `has_work` sees it, or its producer sees this thread
   // waiting and wakes it.
   template <typename HasWork>
@@ -201,11 +201,11 @@ class SleepGate {
   void WaitForToken(int timeout_ms);
 
   std::atomic<int> waiting_{0};       // Threads that sleep or are about to.
-  std::atomic<bool> pending_{false};  // a wake-up while nobody was asleep
+  std::atomic<bool> pending_{false};  // Wake was called while no thread was asleep.
 
   Mutex mu_;
   CondVar wakeup_granted_;
-  int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // inside WaitForToken
+  int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // Threads inside WaitForToken.
   int wakeups_ KIWI_GUARDED_BY(mu_) = 0;  // Wake-ups not consumed yet; at most asleep_.
 };
 

@@ -1,13 +1,14 @@
 // Decides when a priority level stops accepting requests because too many of them fail, and when it
 // accepts them again. Has no clock and no threads: the server passes in times and results.
 //
-// A level is closed, open or half-open, and counts its requests in a sliding window. It opens when
-// at least min_failures requests, and at least failure_percent of them, have failed. The test is
-// applied to the level's own requests, and to their sum with those of all higher levels. Opening a
-// level also opens all lower ones. Critical never opens.
+// Each level is closed (accepts requests), open (refuses them) or half-open, and counts its
+// requests in a sliding window. It opens when at least min_failures requests have failed, and these
+// are at least failure_percent of all requests. This test is applied to the level's own counts, and
+// also to the combined counts of the level and the levels above it. Opening a level also opens all
+// lower ones. Critical never opens.
 //
-// After open_ms, a level becomes half-open and admits probe_count probes. If all succeed, it closes
-// and starts a new window. If one fails, it opens again.
+// After open_ms, a level becomes half-open and admits probe_count requests as probes. If all of
+// them succeed, it closes and starts a new window. If one fails, it opens again.
 #pragma once
 
 #include <array>
@@ -20,7 +21,7 @@
 namespace kiwi::scheduler {
 
 struct BreakerOptions {
-  bool enabled = true;  // false: every level is closed
+  bool enabled = true;  // If false, every level stays closed.
   int64_t window_ms = 10'000;
   uint64_t min_failures = 50;
   uint64_t failure_percent = 50;
@@ -82,7 +83,7 @@ class CircuitBreaker {
   enum class ProbeResult : uint8_t {
     kSucceeded,
     kFailed,
-    kProvedNothing,  // another probe may take its place
+    kProvedNothing,  // Inconclusive; another request may be admitted as a probe instead.
   };
 
   explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
@@ -94,9 +95,10 @@ class CircuitBreaker {
   // Reports the result of a probe that Admit has let through. Probes from an earlier half-open
   // period are ignored.
   void EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ms);
-  // Opens levels and makes them half-open when the time has come. Call it a few times per second.
+  // Opens levels that have too many failures, and makes levels half-open once open_ms has passed.
+  // Call it a few times per second.
   void Tick(int64_t now_ms);
-  // A new window length resets the counts.
+  // Changing window_ms resets the counts in the window.
   void SetOptions(const BreakerOptions& options, int64_t now_ms);
 
   const BreakerOptions& options() const { return options_; }
@@ -105,7 +107,7 @@ class CircuitBreaker {
   uint64_t opened(Priority level) const { return levels_[Index(level)].opened; }
   const BreakerCounts& totals(Priority level) const { return levels_[Index(level)].totals; }
   BreakerCounts InWindow(Priority level) const { return Sum(Index(level), 0); }
-  // At most kHistory changes, the latest one last.
+  // The last kHistory state changes, oldest first.
   const std::deque<BreakerTransition>& transitions() const { return transitions_; }
 
   uint64_t transition_count() const { return transition_count_; }  // since the start

@@ -31,15 +31,15 @@ struct PriorityChannel::Impl {
   SleepGate reserve_gate;
 
   void WakeForLevel(size_t level, int workers) {
-    // If no worker sleeps, all may stay busy for long, so wake the reserve worker for an urgent
-    // task. If one does sleep, it wakes up and either takes this task or wakes the reserve worker
-    // itself (TryPopForWorker).
+    // If no worker is asleep, they may all stay busy for a long time, so wake the reserve worker
+    // for an urgent task. A sleeping worker, once woken, either takes this task or wakes the
+    // reserve worker itself (see TryPopForWorker).
     if (IsUrgent(level) && gate.waiting() == 0) reserve_gate.Wake(1);
     gate.Wake(workers);
   }
 
-  // Moves tasks that wait for room into the level, and wakes threads for them. If the caller is a
-  // net loop, no loop is woken, because the caller will pop the fast tasks itself.
+  // Moves waiting tasks into the level, and wakes threads to run them. If the caller is a net loop,
+  // no loop is woken, because the caller will pop the fast tasks itself.
   void Admit(size_t level, bool on_loop) {
     const TaskQueue::Admitted admitted = levels[level].Admit();
     if (admitted.worker_only > 0) WakeForLevel(level, admitted.worker_only);
@@ -151,7 +151,7 @@ bool PriorityChannel::Withdraw(WaitId wait_id, Priority priority) {
 Task* PriorityChannel::TryPopForWorker() {
   Task* const task = impl_->Pop(/*on_loop=*/false);
   // Wake the reserve worker if an urgent task is still queued. This thread may have consumed the
-  // wake-up that was meant for that task, and `task` may take long.
+  // wake-up that was meant for that task, and `task` may run for a long time.
   if (task != nullptr && impl_->UrgentWaits()) impl_->reserve_gate.Wake(1);
   return task;
 }

@@ -1,10 +1,11 @@
-// The bounded channel with four priority levels through which all requests pass. Two
-// kinds of threads take tasks from it: workers take any task, and net loops take only fast ones at
-// the end of their iteration (inline execution).
+// The bounded channel with four priority levels through which all requests pass. Two kinds of
+// threads take tasks from it: workers take any task, and net loops take only fast ones at the end
+// of their iteration (inline execution).
 //
-// Tasks are in FIFO order per level and affinity, whichever threads push them. Higher levels come
-// first (strict scheduling), or weights decide. Tasks that find their level full wait for room in
-// the order of their arrival, and no later task of the level passes them.
+// Tasks of one level and affinity run in FIFO order, whichever threads push them. With strict
+// scheduling, a higher level is always served first; with weighted scheduling, the levels share the
+// threads according to their weights. If a level is full, new tasks wait for space in order of
+// arrival, and no later task of that level overtakes them.
 #pragma once
 
 #include <array>
@@ -31,7 +32,7 @@ class Task {
   virtual void OnWaitEnds() {}
 };
 
-// Identifies a task that waits for room in its level, for PriorityChannel::Withdraw.
+// Identifies a task that is waiting for space in its level, for PriorityChannel::Withdraw.
 using WaitId = uint64_t;
 inline constexpr WaitId kDidNotWait = 0;
 
@@ -43,27 +44,28 @@ enum class Affinity : uint8_t {
 struct ChannelOptions {
   // Maximum number of tasks per level, for both affinities together. Critical is never refused.
   std::array<size_t, kPriorityCount> capacity = {1 << 20, 1 << 14, 1 << 14, 1 << 14};
-  bool weighted = false;                                   // default: strict
-  std::array<int, kPriorityCount> weights = {0, 3, 2, 1};  // Critical is always first
+  bool weighted = false;                                   // If false, scheduling is strict.
+  std::array<int, kPriorityCount> weights = {0, 3, 2, 1};  // Critical always runs first.
 };
 
 // Totals since the start.
 struct ChannelStats {
   std::array<uint64_t, kPriorityCount> pushed = {};
   std::array<uint64_t, kPriorityCount> popped = {};
-  std::array<uint64_t, kPriorityCount> refused = {};  // tasks that had to wait for room
+  std::array<uint64_t, kPriorityCount> refused = {};  // Tasks that had to wait for space.
 };
 
 // Thread-safe.
 class PriorityChannel {
  public:
   explicit PriorityChannel(const ChannelOptions& options);
-  ~PriorityChannel();  // drops queued tasks without running them; their owners still own them
+  ~PriorityChannel();  // Drops queued tasks without running or deleting them.
   PriorityChannel(const PriorityChannel&) = delete;
   PriorityChannel& operator=(const PriorityChannel&) = delete;
 
-  // Queues the task. If the level is full, the task waits for room, and its WaitId is returned.
-  // Producers must limit their waiting tasks: a connection has at most one.
+  // Queues the task and returns kDidNotWait. If the level is full, puts the task on a waiting list
+  // and returns its WaitId. That list is unbounded, so producers must limit their waiting tasks; a
+  // connection has at most one.
   WaitId Push(Task* task, Priority priority, Affinity affinity);
   // Queues the task like Push, but returns false if it would have to wait.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
@@ -71,31 +73,32 @@ class PriorityChannel {
   // been popped. Returns false if there are none, or if the level is full. Only a net loop may call
   // this, and it must then call TryPopInline as for a kAny task.
   bool TryPushBehindFast(Task* task, Priority priority);
-  // Takes a waiting task back. Returns false if it has entered its level, and so runs or has run.
+  // Removes a task from the waiting list. Returns false if it has already entered its level, in
+  // which case it will run or has run.
   bool Withdraw(WaitId wait_id, Priority priority);
 
   // Both return the next task, or null. TryPopInline is for net loops, and returns only kAny tasks.
-  // A task whose push is not finished may be missed. The pushing thread then wakes a worker for it
-  // or, if it is a net loop, pops it itself.
+  // They may miss a task that is being pushed concurrently. In that case the pushing thread wakes a
+  // worker for it or, if it is a net loop, pops the task itself.
   Task* TryPopForWorker();
   Task* TryPopInline();
   // Returns the next task of a priority above `level`, or null, for a worker that interrupts a long
   // task. With weighted scheduling, it returns only Critical tasks.
   Task* TryPopAbove(Priority level);
 
-  // For the reserve worker. Returns only kWorkerOnly tasks of Critical and, with strict scheduling,
-  // of High.
+  // Returns the next task for the reserve worker, or null. Considers only kWorkerOnly tasks of
+  // Critical priority and, with strict scheduling, of High priority.
   Task* TryPopUrgent();
 
-  // Sets the function that wakes a net loop for a kAny task that has waited for room. Any thread
-  // may run it. Call this before the first push.
+  // Sets the function that wakes a net loop when a kAny task leaves the waiting list. It may run on
+  // any thread. Call this before the first push.
   void SetLoopWaker(std::function<void()> wake);
 
-  // Blocks a worker until it is woken, but at most timeout_ms. Wake-ups are never lost. Returns at
-  // once while kWorkerOnly tasks are queued.
+  // Blocks a worker until it is woken, for at most timeout_ms. Wake-ups are never lost. Returns
+  // immediately if kWorkerOnly tasks are queued.
   void WaitForWork(int timeout_ms);
-  // Like WaitForWork, for tasks that TryPopUrgent returns. The thread is woken if no other worker
-  // sleeps.
+  // Like WaitForWork, but for the reserve worker. It is woken when an urgent task arrives and no
+  // regular worker is idle.
   void WaitForUrgentWork(int timeout_ms);
   // Wakes up to n waiting workers. A push calls it for kWorkerOnly tasks. Producers call it for
   // kAny tasks if inline execution is off or too slow. Costs one atomic load if nobody waits.

@@ -88,7 +88,7 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   const bool faster = growth.throughput_after > 0 &&
                       growth.throughput_after >= growth.throughput_before * (1 + gain);
   const bool slower = growth.throughput_after < growth.throughput_before * (1 - gain);
-  // If the load has dropped meanwhile, the growth gets the benefit of the doubt.
+  // The growth also counts as a success if the load has dropped since, whatever the reason.
   const bool relieved = in.pressure == Pressure::kLow ||
                         (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
   if (faster || relieved) {

@@ -11,27 +11,29 @@ namespace kiwi::scheduler {
 
 // --- one pool ---
 //
-// PoolScaler handles one pool. The pool grows while its load is high, and shrinks after its load
-// has been low for a while. The scaler learns from the results:
-//  - A growth has failed if it neither raised the throughput, nor lowered the load at the same
-//    throughput. It is reverted, and the pool may not grow for a time that doubles with each
-//    failure, because more threads do not make a disk faster. The baseline throughput is
-//    measured only under high load, so that a rising load does not count as a gain.
-//  - If the pool has to grow again soon after it shrank, the next shrink waits twice as long.
+// PoolScaler sizes one pool. The pool grows while its load is high, and shrinks after its load has
+// been low for a while. The scaler also learns from the results:
+//
+// - A growth has failed if it neither raised the throughput nor lowered the load at the same
+//   throughput. More threads do not make a disk faster, for example. A failed growth is reverted,
+//   and the pool may not grow again during a cooldown that doubles with each failure. The baseline
+//   throughput is measured only under high load, so that rising demand does not count as a gain.
+// - If the pool has to grow again soon after it shrank, the next shrink waits twice as long.
 
 struct PoolScalerOptions {
   int min = 1;
   int max = 8;
   int grow_by = 1;
   int shrink_by = 1;
-  // Time of high load before the pool grows. The throughput for comparison is measured during this
-  // time.
+  // How long the load must stay high before the pool grows. The baseline throughput is measured
+  // during this time.
   int64_t grow_sustain_ms = 50;
-  int64_t shrink_sustain_ms = 2000;  // time of low load before it shrinks, and between two shrinks
-  // Time from a growth until its effect is evaluated. The pool does not grow again meanwhile.
+  // How long the load must stay low before the pool shrinks, and between two shrinks.
+  int64_t shrink_sustain_ms = 2000;
+  // How long after a growth its effect is evaluated. The pool does not grow again until then.
   int64_t evaluate_after_ms = 300;
-  double min_gain = 0.03;        // relative gain in throughput that a growth must bring
-  int64_t cooldown_ms = 10'000;  // after a failed growth; doubles up to cooldown_max_ms
+  double min_gain = 0.03;        // The relative gain in throughput that a growth must achieve.
+  int64_t cooldown_ms = 10'000;  // Pause after a failed growth; doubles up to cooldown_max_ms.
   int64_t cooldown_max_ms = 160'000;
 };
 
@@ -39,11 +41,11 @@ enum class Pressure : uint8_t { kLow, kBetween, kHigh };
 
 struct PoolInput {
   int64_t now_ms = 0;
-  int threads = 0;  // current number
+  int threads = 0;  // The pool's current size.
   Pressure pressure = Pressure::kBetween;
   double load = 0;             // Relative load; 1 is the threshold for growing.
-  uint64_t commands_done = 0;  // total
-  bool may_grow = true;        // false: backpressure, or the other pool must grow first
+  uint64_t commands_done = 0;  // Total since startup.
+  bool may_grow = true;        // False during backpressure, or if the other pool must grow first.
   bool may_shrink = false;     // the load is low enough for fewer threads
 };
 
@@ -57,7 +59,7 @@ struct ResizeRecord {
   int to = 0;
   ResizeCause cause = ResizeCause::kBounds;
   double throughput_before = 0;  // commands per second
-  double throughput_after = -1;  // -1: not evaluated (yet, or because of another change)
+  double throughput_after = -1;  // -1 if the change has not been evaluated.
   // For a growth, an upper bound of the scaler's reaction time: the time since the last observation
   // at which growing was not needed or not allowed.
   int64_t reaction_ms = 0;
@@ -80,7 +82,7 @@ class PoolScaler {
   bool evaluating() const { return evaluating_; }
   bool WantsToGrow(const PoolInput& in) const;
   int64_t cooldown_until_ms() const { return cooldown_until_ms_; }
-  // At most kHistory changes, the latest one last.
+  // The last kHistory resizes, oldest first.
   const std::deque<ResizeRecord>& history() const { return history_; }
   const ResizeTotals& totals() const { return totals_; }
   void SetOptions(const PoolScalerOptions& options) { options_ = options; }
@@ -103,14 +105,14 @@ class PoolScaler {
   int64_t ReversalWindowMs() const;
 
   PoolScalerOptions options_;
-  int64_t high_since_ms_ = -1;  // -1: not high
+  int64_t high_since_ms_ = -1;  // -1 while the load is not high.
   int64_t calm_at_ms_ = -1;     // last observation at which no growth was pending
   int64_t low_since_ms_ = -1;
   Mark mark_;  // the last resize, or the start of high load
   bool evaluating_ = false;
   double load_before_ = 0;
   int64_t last_shrink_ms_ = -1;
-  int shrink_patience_ = 1;  // factor for shrink_sustain_ms
+  int shrink_patience_ = 1;  // Multiplies shrink_sustain_ms.
   int64_t cooldown_until_ms_ = 0;
   int64_t next_cooldown_ms_ = 0;
   std::deque<ResizeRecord> history_;
@@ -139,7 +141,8 @@ struct ScalerOptions {
   int64_t loop_delay_high_us = 2000;
   int64_t loop_delay_low_us = 1500;
 
-  // Storage pool: number of queued tasks, and time from taking a task to its end.
+  // The storage pool has two signals: the number of queued tasks, and the time from dequeuing a
+  // task to its completion.
   double storage_queue_high = 64;
   double storage_queue_low = 4;
   int64_t response_high_us = 20'000;

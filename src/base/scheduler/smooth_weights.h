@@ -1,6 +1,6 @@
-// Smooth weighted round robin: picks each available item in proportion to its weight, evenly
-// distributed. Weights 3, 2, 1 result in a b a c b a, not a a a b b c. No item with a weight
-// starves.
+// Smooth weighted round robin: picks each ready item in proportion to its weight, and spreads the
+// picks evenly. Weights 3, 2, 1 result in a b a c b a, not a a a b b c. An item with a positive
+// weight never starves.
 #pragma once
 
 #include <array>

@@ -8,10 +8,10 @@
 
 namespace kiwi::scheduler {
 
-// The class is thread-safe.
+// Thread-safe.
 class UniqueTask final : public Task {
  public:
-  // The collaborators must outlive every call.
+  // `channel` must outlive all calls to this object.
   UniqueTask(PriorityChannel* channel, Priority priority, Affinity affinity,
              std::function<void(UniqueTask&)> body);
 

@@ -48,7 +48,7 @@ struct WorkerPool::Impl {
   void StartReserve() KIWI_REQUIRES(resize_mu);
   void JoinReserve() KIWI_REQUIRES(resize_mu);
 
-  // State of the calling thread. `current` is null unless it is a worker.
+  // Per-thread state. `current` is the thread's pool, or null if the thread is not a worker.
   static inline thread_local Impl* current = nullptr;
   static inline thread_local bool has_substitute = false;
 
@@ -63,7 +63,7 @@ struct WorkerPool::Impl {
 
   mutable Mutex mu;
   CondVar left;
-  std::list<Worker> workers KIWI_GUARDED_BY(mu);  // finished ones stay until they are joined
+  std::list<Worker> workers KIWI_GUARDED_BY(mu);  // Includes exited workers until they are joined.
   uint64_t started_count KIWI_GUARDED_BY(mu) = 0;
   uint64_t exited_tasks KIWI_GUARDED_BY(mu) = 0;  // tasks run by workers that have exited
   int64_t gone_ns KIWI_GUARDED_BY(mu) = 0;
@@ -151,8 +151,7 @@ bool WorkerPool::Impl::AddSubstitute() {
   return true;
 }
 
-// Only lowers the count. A surplus thread notices that in ShouldLeave, after its task or its next
-// check for work.
+// Only decrements the count. A surplus thread exits the next time that it calls ShouldLeave.
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;
@@ -172,7 +171,7 @@ bool WorkerPool::LongWait::lacks_substitute() const {
   return Impl::current != nullptr && !Impl::has_substitute;
 }
 
-// Joins the threads that have left.
+// Joins the threads that have exited.
 void WorkerPool::Impl::Reap() {
   std::list<Worker> gone;
   {

@@ -19,7 +19,7 @@ struct WorkerPoolStats {
   int alive = 0;
   int busy = 0;
   uint64_t tasks_run = 0;
-  uint64_t reserve_tasks = 0;  // the reserve worker's part of tasks_run
+  uint64_t reserve_tasks = 0;  // The part of tasks_run that the reserve worker ran.
   // Total lifetime of all threads, including those that have ended and the reserve worker.
   int64_t alive_thread_ns = 0;
 };
@@ -51,21 +51,21 @@ class WorkerPool {
   WorkerPool(const WorkerPool&) = delete;
   WorkerPool& operator=(const WorkerPool&) = delete;
 
-  // Sets the number of threads (>= 0). If the pool grows, this returns once the new threads run. If
-  // it shrinks, each leaving thread finishes its current task, and this does not wait for it. If
-  // the operating system refuses a thread, the pool keeps the threads that it has (see size()). No
-  // effect after Stop().
+  // Sets the number of threads (>= 0). If the pool grows, returns once the new threads have
+  // started. If it shrinks, returns immediately, and each surplus thread exits after its current
+  // task. If the operating system cannot create a thread, the pool keeps the threads that it has
+  // (see size()). Has no effect after Stop().
   void Resize(int threads);
-  // Starts or stops the reserve worker. Off at first. Any thread may call this, even the reserve
-  // worker. A stopped worker finishes its task first, and nobody waits for it.
+  // Starts or stops the reserve worker, which is initially off. Any thread may call this, including
+  // the reserve worker. Stopping does not block: the worker exits after its current task.
   void SetReserve(bool on);
-  // Ends all threads after their current tasks and leaves the channel as it is. Not allowed on a
-  // worker. Idempotent.
+  // Stops all threads after their current tasks, and leaves queued tasks in the channel. Must not
+  // be called from a worker. Idempotent.
   void Stop();
 
-  int size() const;   // The wanted number of threads, without the reserve worker.
-  int alive() const;  // running now
-  int busy() const;   // running a task
+  int size() const;   // The target number of threads, excluding the reserve worker.
+  int alive() const;  // Threads that exist now.
+  int busy() const;   // Threads that are running a task.
   uint64_t tasks_run() const;
   WorkerPoolStats stats() const;
 

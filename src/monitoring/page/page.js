@@ -1,9 +1,10 @@
-// Polls the metrics and shows them. Text enters the document only as text nodes, because peers choose some of it.
+// Polls the metrics and displays them. Text is inserted only as text nodes, because some of it
+// comes from peers.
 'use strict';
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 5000;
-const LATENCY_SCRAPES = 6;  // These span ten seconds.
+const LATENCY_SCRAPES = 6;  // Six scrapes span ten seconds.
 const CHART_MS = 5 * 60 * 1000;
 const PRIORITIES = ['high', 'normal', 'low'];
 const BREAKER_STATES = [['closed', 'good'], ['open', 'bad'], ['half open', 'warn']];
@@ -133,8 +134,8 @@ function showNode(now) {
   charts.memory.add(['resident', 'allocated', 'keyspace'].map(kind => [kind, now.sum('kiwi_memory_bytes', {kind})]));
 }
 
-// Returns the badge for the link to a peer. It also shows silence, because a link stays connected for a while after its
-// peer has stopped answering.
+// Returns the badge for the link to a peer. It also shows how long the peer has been silent,
+// because a link stays connected for a while after the peer has stopped answering.
 function linkOf(now, peer) {
   const silence = now.sum('kiwi_raft_link_silence_seconds', {peer});
   if (now.sum('kiwi_raft_link_up', {peer}) !== 1) return badge('down', 'bad');
@@ -174,7 +175,7 @@ function nodesOf(now, shard) {
   });
 }
 
-// A node knows the details of the migrations of its own shard only.
+// A node knows the details of a migration only if its own shard takes part.
 function migrationsOf(now, shard) {
   const known = now.all('kiwi_overview_migration_slots')
     .filter(({labels: {source, target}}) => shard === source || shard === target)

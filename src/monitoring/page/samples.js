@@ -6,7 +6,7 @@ class Scrape {
     this.timeMs = timeMs;
     this.samples = new Map();
     for (const line of text.split('\n')) {
-      // The page does not show the many series of single commands.
+      // Skip the per-command series, which are numerous and not shown on the page.
       const [, name, labelText, value] = /^(kiwi_(?!command)\w+)(?:\{(.*)\})? (\S+)$/s.exec(line) ?? [];
       if (!name) continue;
       const labels = {};
@@ -35,9 +35,11 @@ class Scrape {
     return (this.sum(name, wanted) - before.sum(name, wanted)) * 1000 / (this.timeMs - before.timeMs);
   }
 
-  // Estimates a quantile of what a histogram has counted since `before`, as Prometheus does. Returns NaN if that is nothing.
+  // Estimates a quantile of the values that a histogram has recorded since `before`, as Prometheus
+  // does. Returns NaN if there are none.
   quantile(before, share, name, wanted) {
-    const counted = (scrape, le) => scrape.sum(`${name}_bucket`, {...wanted, le}) || 0;  // An empty histogram has no buckets.
+    // An empty histogram has no buckets.
+    const counted = (scrape, le) => scrape.sum(`${name}_bucket`, {...wanted, le}) || 0;
     const grown = le => counted(this, le) - counted(before, le);
     const rank = share * grown('+Inf');
     if (!(rank > 0)) return NaN;

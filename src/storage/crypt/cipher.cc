@@ -53,7 +53,7 @@ Result<CipherContext> NewContext(const EVP_CIPHER* cipher, const SecretKey& key,
   return context;
 }
 
-// Passes `in` through the cipher. Without `out`, it is associated data.
+// Passes `in` through the cipher. If `out` is null, `in` is treated as associated data.
 bool UpdateCipher(EVP_CIPHER_CTX* context, std::string_view in, char* out) {
   for (size_t at = 0; at < in.size(); at += kUpdateBytesMax) {
     const int size = static_cast<int>(std::min(kUpdateBytesMax, in.size() - at));
@@ -129,7 +129,8 @@ Result<SecretKey> MasterKey::Unwrap(std::string_view wrapped) const {
   KIWI_CHECK(wrapped.size() == kWrappedKeyBytes, "a wrapped key has a fixed size");
   KIWI_ASSIGN_OR_RETURN(const CipherContext context,
                         NewContext(EVP_aes_256_wrap(), secret, kDecrypt));
-  std::array<unsigned char, kWrappedKeyBytes> out{};  // OpenSSL may use more than the key's size.
+  // OpenSSL may need more space than the unwrapped key takes.
+  std::array<unsigned char, kWrappedKeyBytes> out{};
   int written = 0;
   const int unwrapped = EVP_CipherUpdate(context.get(), out.data(), &written,
                                          Unsigned(wrapped.data() + sizeof(KeyId)),

@@ -1,8 +1,9 @@
-// Wraps OpenSSL's primitives for encryption at rest (docs/decisions/057). A master key wraps
-// data keys with AES-256-KW (RFC 3394). A data key encrypts records with AES-256-GCM.
+// Wraps OpenSSL's primitives for encryption at rest (docs/decisions/057). A master key wraps data
+// keys with AES-256-KW (RFC 3394). A data key encrypts records with AES-256-GCM.
 //
-// No nonce repeats under one key: only a Sealer encrypts, it draws a new random data key, and its
-// nonces count its records. A data key that was read from the disk can only decrypt.
+// A nonce is never reused with the same key. Only a Sealer encrypts; each Sealer generates its own
+// random data key, and uses a record counter as the nonce. A data key that was read from the disk
+// is used only to decrypt.
 #pragma once
 
 #include <array>
@@ -26,7 +27,7 @@ inline constexpr KeyId kNoKey = 0;
 
 // Returns 16 hexadecimal digits, or "none".
 std::string KeyName(KeyId id);
-// Returns the names, separated by commas.
+// Returns the KeyName of each id, separated by commas.
 std::string KeyNames(const std::vector<KeyId>& ids);
 
 inline constexpr size_t kTagBytes = 16;
@@ -66,8 +67,8 @@ class Sealer {
   static Result<std::unique_ptr<Sealer>> Create(const MasterKey& master);
 
   KeyId master_id() const { return master_id_; }
-  // To decrypt a record, a reader needs wrapped_key(), and the value of next_number() before that
-  // record's Seal.
+  // To decrypt a record, a reader needs wrapped_key() and the record's number, which is the value
+  // of next_number() before the record was sealed.
   std::string_view wrapped_key() const { return wrapped_key_; }
   uint64_t next_number() const { return next_number_; }
 
@@ -89,7 +90,7 @@ class Unsealer {
  public:
   static Result<std::unique_ptr<Unsealer>> Create(const SecretKey& data_key);
 
-  // Replaces `plain` by the record's contents. Returns kCorruption, and empties `plain`, unless
+  // Replaces `plain` with the record's contents. Returns kCorruption, and empties `plain`, unless
   // `number`, `associated` and `sealed` match one call of Seal.
   Status Unseal(uint64_t number, std::string_view associated, std::string_view sealed,
                 std::string* plain);

@@ -23,7 +23,7 @@ std::vector<KeyId> IdsInText(std::string_view text) {
   return ids;
 }
 
-// Returns a line for each of `ids` that the text has.
+// Returns one line of key text for each of `ids` that appears in `text`.
 std::string LinesOfKeys(std::string_view text, const std::vector<KeyId>& ids) {
   const std::vector<ListedKey> keys = ListKeys(text).value();
   std::string lines;

@@ -1,5 +1,6 @@
-// Edits a key file (docs/decisions/078). No edit destroys a key: a retired one moves to a second
-// file, which no node reads. Each edit is atomic, is durable at return, and keeps the comments.
+// Edits a key file (docs/decisions/078). No edit destroys a key: a retired key moves to a second
+// file, which nodes do not read. Each edit is atomic, is durable when it returns, and preserves
+// comments.
 #pragma once
 
 #include <memory>
@@ -17,14 +18,14 @@ namespace kiwi::storage {
 // Returns the text of a new random key.
 Result<std::string> DrawMasterKey();
 
-// Holds a lock against other editors for its lifetime. Not thread-safe.
+// Holds a lock that excludes other editors for as long as it exists. Not thread-safe.
 class KeyFile {
  public:
   // A missing file has no keys. Returns kConfig if the key file or its ".retired" file is
   // unreadable or invalid.
   static Result<KeyFile> Open(const std::string& path);
 
-  // Return the ids of the active and of the retired keys, in file order and without duplicates.
+  // The ids of the active and of the retired keys, in file order and without duplicates.
   std::vector<KeyId> ids() const;
   std::vector<KeyId> retired_ids() const;
   // Returns one line of key text for each id in `wanted` that the file has, in the order of

@@ -43,7 +43,8 @@ Status KeySourceTimedOut() { return KeySourceError("it did not finish in time");
 
 // Reads `fd` to its end.
 Result<std::string> ReadKeyText(int fd, KeyDeadline deadline) {
-  std::string text(kKeyTextBytesMax + 1, '\0');  // Growing would leave copies of keys behind.
+  // Allocate the full size up front, because growing would leave copies of keys in freed memory.
+  std::string text(kKeyTextBytesMax + 1, '\0');
   for (size_t size = 0; size < text.size();) {
     if (deadline.Passed()) return KeySourceTimedOut();
     pollfd wanted{.fd = fd, .events = POLLIN, .revents = 0};
@@ -157,7 +158,7 @@ Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
 
 namespace {
 
-// Removes and returns the next word that is not in a comment. The result is empty at the end.
+// Removes and returns the next word that is not in a comment, or an empty string at the end.
 std::string_view TakeKeyWord(std::string_view* text) {
   for (;;) {
     text->remove_prefix(std::min(text->find_first_not_of(" \t\r\n"), text->size()));

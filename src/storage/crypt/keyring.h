@@ -1,5 +1,5 @@
 // Fetches and holds the master keys. The word "none" counts as a key that stands for unencrypted
-// data, so turning encryption on or off is a rotation like any other.
+// data, so turning encryption on or off is an ordinary key rotation.
 #pragma once
 
 #include <atomic>
@@ -41,7 +41,7 @@ struct ListedKey {
   MasterKey key;
   std::string_view word;  // Points into the parsed text.
 };
-// Reads keys that are separated by white space. A # begins a comment. Errors are kConfig.
+// Parses keys that are separated by white space. A '#' begins a comment. Errors are kConfig.
 Result<std::vector<ListedKey>> ListKeys(std::string_view text);
 
 // The master keys of a process. The first one encrypts new data, and all of them decrypt.
@@ -56,8 +56,8 @@ class Keyring {
   // crash could still lose them. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
-  // Fetches the keys and makes their file durable, because data are only as durable as their key.
-  // An empty source gives Plain().
+  // Fetches the keys and syncs their file, because encrypted data is only as durable as its key.
+  // Returns Plain() for an empty source.
   static Result<std::shared_ptr<Keyring>> Load(const KeySource& source);
 
   const KeySource& source() const { return source_; }

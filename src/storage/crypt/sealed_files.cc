@@ -25,12 +25,12 @@ constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
 constexpr char kTextName[] = "text";
 
-// Appends the checksum of the bytes of `out` from `begin` on.
+// Appends the checksum of out->substr(begin).
 void AppendCrc(uint64_t seed, size_t begin, std::string* out) {
   PutFixed(out, ExtendCrc32c(static_cast<uint32_t>(seed), std::string_view(*out).substr(begin)));
 }
 
-// Removes the checksum from the end of `bytes`, and returns true if it is right.
+// Removes the checksum from the end of `bytes`, and returns true if it matches.
 bool TakeCrc(uint64_t seed, std::string_view* bytes) {
   if (bytes->size() < kCrcBytes) return false;
   std::string_view stored = bytes->substr(bytes->size() - kCrcBytes);
@@ -241,8 +241,8 @@ class SealedFiles final : public Files {
   const Binding binding_;
 };
 
-// Writes `bytes` to `in`, and reads them back from `out`. Both are the same files, but only one
-// applies encryption.
+// Writes `bytes` to `in`, and reads them back from `out`. The two are views of the same files, one
+// with encryption and one without, so this encrypts or decrypts the bytes.
 Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileWriter> writer, in.Create(kTextName));
   KIWI_RETURN_IF_ERROR(writer->Append(bytes));

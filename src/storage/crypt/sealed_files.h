@@ -37,12 +37,12 @@ struct Binding {
 // A backup has no owner, so that it can be checked and restored on any node.
 inline constexpr Binding kBackupBinding = {FileRole::kCheckpoint, std::nullopt};
 
-// Wraps `stored` so that each file is encrypted with the key that is current at its creation.
-// FileWriter::Sync ends such a file, so nothing may be appended afterwards.
+// Wraps `stored` so that each file is encrypted with the key that is current when it is created.
+// FileWriter::Sync finalizes such a file, so nothing may be appended afterwards.
 //
 // Open returns kConfig if a file is intact but its master key is missing. Open and Read return
-// kCorruption if it was damaged or altered. That includes a file with another binding, and an
-// unencrypted one unless the keyring has "none".
+// kCorruption if it was damaged or altered. That includes a file with a different Binding, and an
+// unencrypted file unless the keyring has the key "none".
 std::unique_ptr<Files> WithEncryption(std::shared_ptr<Files> stored,
                                       std::shared_ptr<const Keyring> keys, Binding binding);
 

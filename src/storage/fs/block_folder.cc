@@ -107,7 +107,8 @@ class SystemBlockFile final : public BlockFile {
     return status;
   }
 
-  // The first write to a reserved block depends on the file system's journal.
+  // Checks a sync with ConfirmSync. That is needed because the first write to a reserved block
+  // changes metadata, and so depends on the file system's journal.
   Status Confirm() {
     Status status = ConfirmSync(folder_);
     if (!status.ok()) failed_.store(true, std::memory_order_release);
@@ -137,7 +138,7 @@ class SystemBlockFile final : public BlockFile {
   uint64_t begun_ = 0;  // Writeback has been started up to here. Writer thread only.
   std::atomic<bool> failed_{false};
   std::atomic<uint64_t> cached_writes_{0};
-  std::atomic<uint64_t> synced_{0};  // durable part of cached_writes_
+  std::atomic<uint64_t> synced_{0};  // How many of cached_writes_ are durable.
   Mutex sync_mu_;
 };
 

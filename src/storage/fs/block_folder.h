@@ -1,6 +1,6 @@
-// Files of fixed size that are overwritten in place, block by block: for a log whose writes must
-// become durable quickly. A file's disk blocks are allocated and written in advance, so a write
-// changes no metadata of the file system. Where the file system supports direct I/O, a durable
+// Fixed-size files that are overwritten in place, block by block. They are meant for a log whose
+// writes must become durable quickly. A file's disk blocks are allocated and written in advance, so
+// a write changes no file system metadata. Where the file system supports direct I/O, a durable
 // write is one pwrite (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
 #pragma once
 
@@ -17,7 +17,7 @@
 
 namespace kiwi::storage {
 
-// Unit of all reads and writes. Memory, offsets and sizes must be multiples of it.
+// The unit of all reads and writes. Buffer addresses, offsets and sizes must be multiples of it.
 inline constexpr size_t kBlockBytes = 4096;
 
 constexpr uint64_t RoundUpToBlock(uint64_t bytes) {
@@ -42,15 +42,15 @@ class BlockBuffer {
   size_t size_ = 0;
 };
 
-// One thread writes at a time. Sync and Read may run concurrently with it.
+// Only one thread may write at a time. Sync and Read may run concurrently with a write.
 class BlockFile {
  public:
   virtual ~BlockFile() = default;
   virtual uint64_t size() const = 0;
-  // With `sync`, this and all earlier writes are durable at return. After an error, all later
-  // writes and syncs fail until the file is opened again.
+  // If `sync` is set, this write and all earlier ones are durable when the call returns. After an
+  // error, all later writes and syncs fail until the file is reopened.
   virtual Status Write(uint64_t offset, std::string_view blocks, bool sync) = 0;
-  // Makes all writes durable that returned before this call.
+  // Syncs all writes that completed before this call.
   virtual Status Sync() = 0;
   virtual Status Read(uint64_t offset, size_t size, char* out) const = 0;
 };
@@ -67,8 +67,8 @@ class BlockFolder {
   virtual Result<std::vector<std::string>> List() const = 0;
   // Makes the names of all files durable.
   virtual Status Sync() = 0;
-  // Creates a file of zeros, which is durable with its name at return. An error or a killed process
-  // may leave a complete file whose name is not durable.
+  // Creates a zero-filled file. Both the file and its name are durable when the call returns. After
+  // an error or a kill, a complete file may be left whose name is not durable.
   virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                                     Blocks blocks) = 0;
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;

@@ -1,4 +1,5 @@
-// Guards a directory that is in use against other processes, and against being deleted or replaced.
+// Protects a directory that is in use from other processes, and detects its deletion or
+// replacement.
 #pragma once
 
 #include <cstdint>
@@ -9,8 +10,9 @@
 
 namespace kiwi::storage {
 
-// An exclusive lock on a directory, held until destruction or the end of the process. The engines'
-// own locks come too late, because Kiwi checks and repairs their files before it opens them.
+// An exclusive lock on a directory, held until the object is destroyed or the process exits. The
+// storage engines' own locks are not enough, because Kiwi checks and repairs their files before the
+// engines open them.
 class DirectoryLock {
  public:
   // Returns kBusy, with the holder's process id in the message, if the directory is locked already.
@@ -36,8 +38,8 @@ class FolderWatch {
   // Watches a folder that this process has locked (DirectoryLock). A folder without a lock is
   // ignored.
   explicit FolderWatch(const std::string& folder);
-  // Returns kIo while the path leads to another folder, or to none. Costs one stat, so the thread
-  // must be allowed to block.
+  // Returns kIo if the path now leads to a different folder, or no longer exists. Calls stat, so
+  // the thread must be allowed to block.
   Status Check() const;
 
  private:

@@ -239,7 +239,7 @@ class FaultInjectionFs::Node {
     return {};
   }
 
-  // Creates the real file, to which the synced bytes go from now on.
+  // Creates the real file. From now on, synced bytes are written to it.
   Status Link(const std::string& path) {
     fd_ = open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
     if (fd_ < 0) return SystemError("cannot create " + path);
@@ -346,9 +346,10 @@ class FaultInjectionFs::Node {
   int fd_ = -1;  // the real file; -1 until it exists
   uint64_t real_size_ = 0;
   std::string tail_;          // bytes after real_size_
-  uint64_t synced_size_ = 0;  // above real_size_ while the name is not durable
+  uint64_t synced_size_ = 0;  // Exceeds real_size_ while the file's name is not durable.
   uint64_t lost_until_ = 0;
-  std::map<uint64_t, Sector> changed_;  // overwritten but not yet in the real file, by offset
+  // Overwritten sectors that are not in the real file yet, by offset.
+  std::map<uint64_t, Sector> changed_;
 };
 
 uint64_t FaultInjectionFs::session() const {

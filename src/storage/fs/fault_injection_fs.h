@@ -36,7 +36,7 @@ namespace kiwi::storage {
 // --- faults ---
 //
 // The faults of a FaultInjectionFs. Thread-safe. Counts such as `nth` start at the call that sets
-// the fault. A value of 0, an empty string or "off" ends a fault.
+// the fault. A value of 0, an empty string or "off" turns a fault off.
 
 class FileFaults {
  public:
@@ -61,15 +61,15 @@ class FileFaults {
   void FlipReadBits(uint64_t one_in);
   void Clear();
 
-  // Sets a fault by name, for an administrator's command: "fail-sync" 3, "fail-all-syncs" 1,
-  // "lie-sync" 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "flip-reads"
-  // 100, "paths" .log, "clear" "". kInvalidArgument lists the known names.
+  // Sets a fault by name, for FAULT.DISK. Examples: "fail-sync" 3, "fail-all-syncs" 1, "lie-sync"
+  // 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "flip-reads" 100,
+  // "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with the known ones.
   Status Set(std::string_view fault, std::string_view value);
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
 
-  // Returns the outcome of the next sync of `path`, for the FaultInjectionFs. Sleeps first if
-  // SlowSyncs is set.
+  // Called by FaultInjectionFs before it syncs `path`. Applies the delay of SlowSyncs, and returns
+  // the outcome that the sync should have.
   SyncOutcome BeforeSync(std::string_view path);
   // Returns how many of `bytes` still fit under LimitSpace, and counts them as used.
   uint64_t TakeSpace(uint64_t bytes);
@@ -115,8 +115,8 @@ class FaultInjectionFs {
   // existing handles and sessions get errors from now on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
-  // Returns a number that changes with each Crash. Users read it once and pass it to every call, so
-  // that objects from before a crash get errors.
+  // Returns a number that changes with each Crash. Callers read it once and pass it to every call,
+  // so that objects created before a crash get errors.
   uint64_t session() const;
 
   class Node;
@@ -126,8 +126,9 @@ class FaultInjectionFs {
     uint64_t session = 0;
   };
 
-  // Errors: kNotFound, kNoSpace, kIo.
-  Result<Handle> Create(uint64_t session, const std::string& path);  // replaces a file of that name
+  // The file operations below return kNotFound, kNoSpace or kIo on error. Create replaces an
+  // existing file.
+  Result<Handle> Create(uint64_t session, const std::string& path);
   Result<Handle> Open(uint64_t session, const std::string& path);
   Status Append(const Handle& handle, std::string_view data);
   // Overwrites whole 512-byte sectors inside a synced file. Needs no free space.
@@ -135,7 +136,7 @@ class FaultInjectionFs {
   Status Sync(const Handle& handle);
   Result<size_t> Read(const Handle& handle, uint64_t offset, size_t size, char* out);
   Result<uint64_t> Size(const Handle& handle);
-  Status Truncate(const Handle& handle, uint64_t size);  // durable at return
+  Status Truncate(const Handle& handle, uint64_t size);  // Durable when it returns.
 
   Status SyncDirectory(uint64_t session, const std::string& path);
   Status Rename(uint64_t session, const std::string& from, const std::string& to);

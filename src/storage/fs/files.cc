@@ -20,9 +20,9 @@ namespace {
 
 // --- real files ---
 
-// Keeps a file open while it is unlinked, and then frees its blocks in steps. The file system would
-// free a gigabyte at once, stalling every sync on the disk for up to 0.3 s. A step of 2 MB takes
-// 0.5 ms.
+// Keeps a file open while it is unlinked, and then frees its blocks in steps. Otherwise the file
+// system would free them all at once, which for a gigabyte stalls every sync on the disk for up to
+// 0.3 s. A step of 2 MB takes 0.5 ms.
 class GradualUnlink {
  public:
   explicit GradualUnlink(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
@@ -82,8 +82,8 @@ class SystemReader final : public FileReader {
     if (fd_.get() >= 0)
       size_ = static_cast<uint64_t>(std::max<off_t>(0, lseek(fd_.get(), 0, SEEK_END)));
   }
-  // Takes a shared lock, which keeps GradualUnlink from truncating the file. Returns false if it is
-  // doing so already.
+  // Takes a shared lock, which keeps GradualUnlink from truncating the file. Returns false if the
+  // truncation has already begun.
   bool Lock() const { return flock(fd_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK; }
   bool opened() const { return fd_.get() >= 0; }
 

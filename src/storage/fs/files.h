@@ -1,6 +1,6 @@
-// An interface to the files of one directory, for data that are written from start to end and then
-// replace an older file. It is implemented on the operating system's files, on a FaultInjectionFs
-// (tests), and in memory.
+// An interface to the files of one directory, for data that is written sequentially and then
+// replaces an older file. There are implementations for the operating system's files, for a
+// FaultInjectionFs (tests), and for memory.
 #pragma once
 
 #include <cstdint>
@@ -18,14 +18,14 @@ namespace kiwi::storage {
 class FileWriter {
  public:
   virtual ~FileWriter() = default;
-  virtual Status Append(std::string_view bytes) = 0;  // kNoSpace, kIo
+  virtual Status Append(std::string_view bytes) = 0;  // Errors: kNoSpace, kIo.
   virtual Status Sync() = 0;
-  // Syncs if much was appended since the last sync, and may block. One large sync at the end would
-  // stall all other syncs on the disk (docs/decisions/036).
+  // Syncs if a lot has been appended since the last sync, so it may block. Call it regularly,
+  // because one large sync at the end would stall all other syncs on the disk (docs/decisions/036).
   virtual Status SyncPart() { return {}; }
 };
 
-// Thread-safe. The file stays readable after it was replaced or removed.
+// Thread-safe. The reader keeps working after the file is replaced or removed.
 class FileReader {
  public:
   virtual ~FileReader() = default;
@@ -46,11 +46,13 @@ class Files {
   virtual ~Files() = default;
   // Creates a file, and replaces an existing one with this name.
   virtual Result<std::unique_ptr<FileWriter>> Create(const std::string& name) = 0;
-  virtual Result<std::unique_ptr<FileReader>> Open(const std::string& name) const = 0;  // kNotFound
-  // Replaces `to` by `from`, which must be synced. Durable at return.
+  // Returns kNotFound if the file does not exist.
+  virtual Result<std::unique_ptr<FileReader>> Open(const std::string& name) const = 0;
+  // Renames `from`, which must be synced, to `to`, replacing any such file. Durable when it
+  // returns.
   virtual Status Replace(const std::string& from, const std::string& to) = 0;
-  virtual Status Remove(const std::string& name) = 0;  // ok if there is none
-  // Makes the next reads of the file come from the disk, as far as that is possible.
+  virtual Status Remove(const std::string& name) = 0;  // Succeeds if the file does not exist.
+  // Evicts the file from the page cache if possible, so that the next reads come from the disk.
   virtual void DropCache(const std::string& /*name*/) {}
 };
 
@@ -76,7 +78,7 @@ class DiskFiles {
   // Syncs all files, ignoring errors from a full disk, and drops them from the page cache. Later
   // reads then return only what would survive a power failure.
   Status SyncAll() const;
-  // Returns false if the disk's free space is known to be less than the size of the files.
+  // Returns false if the disk is known to have too little free space for a copy of all the files.
   bool HasSpaceForCopy() const;
   // Writes, syncs and removes a file of this many bytes.
   Status ProveWritable(uint64_t bytes) const;

@@ -210,8 +210,8 @@ Status SyncDirectory(const std::string& path) {
   return ConfirmSync(path);
 }
 
-// Removing an absent attribute changes nothing, but makes ext4 start a transaction, which fails
-// after an abort.
+// Removing a nonexistent extended attribute changes nothing, but makes ext4 start a transaction,
+// which fails if the journal has been aborted.
 Status ConfirmSync(const std::string& directory) {
   const bool failed =
       removexattr(directory.c_str(), "user.kiwi.absent") != 0 && (errno == EIO || errno == EROFS);
@@ -358,8 +358,8 @@ Status NewFile::Commit() {
   if (replaces_) {
     if (rename(from, to) != 0) return WriteError("replace", path_);
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
-    // Fall back to link(2) on a file system without RENAME_NOREPLACE. It cannot be the default,
-    // because others lack hard links.
+    // Fall back to link(2) on a file system without RENAME_NOREPLACE. link(2) cannot be the
+    // default, because some file systems lack hard links.
     if (errno == EEXIST || link(from, to) != 0) {
       return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
     }

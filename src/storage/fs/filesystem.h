@@ -1,14 +1,14 @@
 // The operating system's files and directories, by path. Code outside this folder must create,
-// rename and remove them through these functions (utils/check.py), so that two rules of durability
-// are implemented only here:
+// rename and remove them through these functions (utils/check.py enforces this), so that two rules
+// of durability are implemented only here:
 //
-//   - A function that changes a name has made the change durable when it returns.
-//   - A process may be killed between a change and its sync. Its successor sees the change although
-//     a power cut could still undo it, so it calls CreateDirectories before it relies on a
-//     directory.
+// - A function that changes a name has made the change durable when it returns.
+// - A process may be killed between a change and its sync. The next process then sees a change that
+//   a power failure could still undo. So it calls CreateDirectories, which also syncs an existing
+//   directory, before it relies on one.
 //
-// All functions are thread-safe and wait for the disk. Errors name the path: kNotFound, kNoSpace,
-// kIo.
+// All functions are thread-safe and may block on the disk. Errors are kNotFound, kNoSpace or kIo,
+// and name the path.
 #pragma once
 
 #include <cerrno>
@@ -46,18 +46,19 @@ Status WriteAll(int fd, std::string_view bytes, const std::string& path);
 
 // --- Paths ---
 
-// As dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes do not count.
+// These work like dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes are
+// ignored.
 std::string ParentPath(const std::string& path);
 std::string FileName(const std::string& path);
 // Makes the path absolute, and drops "." and redundant slashes. Keeps "..", whose meaning depends
 // on symbolic links.
 std::string AbsolutePath(const std::string& path);
-// Resolves the links in the part of the path that exists. Returns `path` after an error.
+// Resolves symbolic links in the part of the path that exists. Returns `path` itself on error.
 std::string CanonicalPath(const std::string& path);
 
 // --- Queries ---
 
-// Returns false only if the name is known to be absent. A dangling link exists.
+// Returns false only if the name is known to be absent. A dangling link counts as existing.
 bool Exists(const std::string& path);
 // Both functions follow symbolic links, and return false after an error.
 bool IsDirectory(const std::string& path);
@@ -78,30 +79,32 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path);
 
 // Creates the directory and its missing ancestors. If it exists, tries to sync it and its parent.
 Status CreateDirectories(const std::string& path);
-// Creates a private directory whose path is `prefix` and six random characters. Not durable.
+// Creates a private directory whose path is `prefix` followed by six random characters. The new
+// name is not synced.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
 // Checks that the directory is writable, and creates it if needed. Creates a temporary file in it,
 // because permissions do not reveal a read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
-// Returns kIo if a change in `directory` may not be durable although its sync has succeeded. If
-// ext4 aborts its journal just before a sync, it drops new names, sizes and extents, and still
-// reports success. Call this before a write is acknowledged, unless SyncDirectory follows. Usually
-// takes microseconds, but may wait for the journal.
+// Call this after a successful sync of a file in `directory`, before acknowledging the write.
+// Returns kIo if the write may not be durable after all: if ext4 aborts its journal just before a
+// sync, it drops new names, sizes and extents, and still reports success. SyncDirectory includes
+// this check. Usually takes microseconds, but may wait for the journal.
 Status ConfirmSync(const std::string& directory);
-// Makes the contents and the name of a file durable that another program has written. Tolerates
-// pipes, symbolic links and read-only mounts.
+// Syncs the contents and the name of a file that another program has written. Tolerates pipes,
+// symbolic links and read-only mounts.
 Status SyncForeignFile(const std::string& path);
 // Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is
 // closed.
 Status LockDirectory(const std::string& path, Descriptor* lock);
 
-// Removes a file, or a directory with its contents. Ok if there is none. Follows no link.
+// Removes a file, or a directory with its contents. Succeeds if the path does not exist. Does not
+// follow symbolic links.
 Status RemoveAll(const std::string& path);
-// Renames a file or a directory. Between disks it copies what can still be read, and removes `from`
-// once the copy is durable.
+// Renames a file or a directory. Across file systems, it copies whatever is still readable, and
+// removes `from` once the copy is durable.
 Status Move(const std::string& from, const std::string& to);
-// Gives a file, or all files below a directory, a second name by hard links.
+// Copies a file or a directory tree by creating hard links.
 Status LinkAll(const std::string& from, const std::string& to);
 // Copies a file, and makes the copy writable for its owner. Not durable.
 Status CopyFile(const std::string& from, const std::string& to);
@@ -115,8 +118,8 @@ inline constexpr char kPartialSuffix[] = ".partial";
 class NewFile {
  public:
   enum class IfExists : uint8_t {
-    kFail,     // kInvalidArgument, or kBusy while another writer is active
-    kReplace,  // Waits for another writer.
+    kFail,     // Returns kInvalidArgument, or kBusy if another writer is active.
+    kReplace,  // Waits for any other writer to finish.
   };
 
   explicit NewFile(std::string path, IfExists if_exists = IfExists::kFail);
@@ -125,8 +128,8 @@ class NewFile {
   NewFile& operator=(const NewFile&) = delete;
 
   Status Create();  // The file is private to its owner.
-  // Copies the owner, group, mode and ACL of `model`, if it exists. Fails if this user may not
-  // assign that owner or group, after copying as much of the rest as is safe.
+  // Copies the owner, group, mode and ACL of `model`, if it exists. If this user may not assign
+  // that owner or group, copies as much of the rest as is safe and returns an error.
   Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
   Status Commit();
@@ -142,13 +145,13 @@ class NewFile {
   Descriptor fd_;  // The locked partial file, or -1.
 };
 
-// Both write a whole file atomically, as a NewFile. CreateFile fails if it exists. ReplaceFile
-// replaces it, and keeps its access rights as far as possible.
+// Both write a whole file atomically, using NewFile. CreateFile fails if the file exists.
+// ReplaceFile replaces it, and keeps its permissions as far as possible.
 Status CreateFile(const std::string& path, std::string_view content);
 Status ReplaceFile(const std::string& path, std::string_view content);
 
-// Returns the error of a read that has just set errno: kCorruption if the disk or the file system
-// reports lost data, and otherwise kIo.
+// Returns a Status for the errno of a failed read: kCorruption if the disk or the file system
+// reports lost data, and kIo otherwise.
 inline Status ReadError(const std::string& path) {
   const int error = errno;
   const bool lost = error == EIO || error == EBADMSG || error == EUCLEAN;
@@ -165,8 +168,8 @@ class ReservedSpace {
  public:
   ReservedSpace(std::string folder, uint64_t bytes) : folder_(std::move(folder)), bytes_(bytes) {}
 
-  // Reserves the space unless it is held already. Returns false unless 125 % of it is free.
-  // Succeeds on a file system that cannot reserve space.
+  // Reserves the space unless it is already held. Returns false if less than 125 % of that amount
+  // is free. Also returns true if the file system does not support reserving space.
   bool Take();
   void Release();
 

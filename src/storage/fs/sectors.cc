@@ -25,7 +25,7 @@ bool IsBlank(const char* sector) {
   return std::all_of(sector, sector + kSectorBytes, [](char c) { return c == 0; });
 }
 
-// Returns true if the sector's checksum is right. *mark then holds the mark of its stream.
+// Returns true if the sector's checksum matches. *mark then holds the mark of its stream.
 bool IsIntact(const char* sector, uint32_t* mark) {
   uint32_t crc = 0;
   std::memcpy(mark, sector + kSectorContentBytes, sizeof(*mark));

@@ -1,6 +1,6 @@
 // A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes
 // atomically. Each sector ends with a mark that identifies the stream, and with its own checksum.
-// So a reader can tell two cases apart, which a checksum per record could not:
+// This lets a reader distinguish two cases that a checksum per record could not:
 //
 //   torn write   every sector is intact, but some are old or belong to another stream
 //   damage       a sector fails its checksum
@@ -42,8 +42,8 @@ constexpr uint64_t FileBytes(uint64_t content_bytes) {
 // Appends to a stream. Written bytes never change, although their block may be rewritten along with
 // later bytes.
 //
-// Sync(), durable() and synced() may run concurrently with the other methods, which belong to one
-// thread.
+// Any thread may call Sync(), durable() and synced(). All other methods must be called from a
+// single thread.
 class SectorWriter {
  public:
   // `position` must be the start of a block. Earlier bytes are not touched.
@@ -56,7 +56,7 @@ class SectorWriter {
   Status Write(bool sync);
   Status Sync();
 
-  uint64_t position() const { return position_; }  // end of what was appended
+  uint64_t position() const { return position_; }  // The end of the appended bytes.
   uint64_t pending() const { return position_ - written_.load(std::memory_order_relaxed); }
   // Everything before this position is durable.
   uint64_t durable() const { return durable_.load(std::memory_order_acquire); }
@@ -110,8 +110,8 @@ class SectorReader {
 };
 
 // Returns the content of the first intact sector in the file's first block, whose sectors are
-// copies of each other. Returns an empty string if none was written, and kCorruption if all are
-// damaged.
+// copies of each other. Returns an empty string if the block was never written, and kCorruption if
+// all its sectors are damaged.
 Result<std::string> ReadFirstBlock(const BlockFile& file);
 
 }  // namespace kiwi::storage
