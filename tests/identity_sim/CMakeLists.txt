@@ -1,4 +1,4 @@
-# The simulator of operators links the real rules. Unlike other tests, it is optimised like them.
+# The identity simulator links the real rules. Unlike other tests, it is optimised like them.
 add_executable(kiwi-identity-sim main.cc)
 kiwi_add_sources(kiwi-identity-sim ${CMAKE_CURRENT_SOURCE_DIR})
 target_include_directories(kiwi-identity-sim PRIVATE ${PROJECT_SOURCE_DIR}/tests)

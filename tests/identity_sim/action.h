@@ -11,28 +11,28 @@
 
 namespace kiwi::identity::sim {
 
-// A value of the machine `a`: all machines for a fault, the layout's initial members for create,
-// and any machine with a leader for other commands.
+// A special value of Action::a. It means all machines for a fault, the layout's initial members for
+// create, and any machine with a leader for other commands.
 inline constexpr int kAll = -1;
-// A value of the machine `a` in a fault: all machines of a shard.
+// Returns the special value of Action::a that applies a fault to all machines of a shard.
 constexpr int AllOf(int shard) { return kAll - shard; }
 
 enum class Verb : uint8_t {
   kWipe,
   kCrash,
-  kStart,     // Or restart.
-  kCut,       // Moves the machine to the other side of the cut.
+  kStart,     // Starts or restarts the machine.
+  kCut,       // Moves the machine to the other side of the network partition (the cut).
   kHeal,      // Ends the cut.
   kDamage,    // b is 0 for the log, 1 also for the checkpoint, and 2 also for the identity.
   kPowerCut,  // The log loses its end, and the node knows that.
-  kSnapshot,  // Copies the disk to the shelf.
+  kSnapshot,  // Saves a copy of the disk, which kPutBack restores.
   kPutBack,
   kClone,   // Copies the disk of a to b.
   kReuse,   // Another cluster with the same secret gets the address.
-  kArrive,  // The late request arrives.
+  kArrive,  // Delivers the request that Slip::kLate has delayed.
   kBackup,
   kCreate,
-  kJob,      // create --record, as a controller repeats it.
+  kJob,      // Runs create --record, which a controller may repeat.
   kAdd,      // Adds machine b.
   kRemove,   // Removes node b.
   kReplace,  // Replaces node b by machine c, or by whatever has its address.
@@ -49,9 +49,9 @@ inline constexpr std::array<std::string_view, 22> kVerbs = {
 // A failure at one request of a command.
 enum class Slip : uint8_t {
   kNone,
-  kStop,  // The command ends before it.
+  kStop,  // The command stops before it sends the request.
   kLate,  // The command ends, and the request arrives with kArrive.
-  kLose,  // Its reply is lost.
+  kLose,  // The reply is lost.
   kHeal,  // The cut ends, and the servers run, before the request.
 };
 inline constexpr int kSlips = 5;
@@ -65,7 +65,7 @@ struct Action {
   int c = kNobody;
   int rounds = kUntilRest;  // Rounds that the servers run afterwards.
   Slip slip = Slip::kNone;
-  int slip_at = 0;  // Counts the requests other than Hello.
+  int slip_at = 0;  // The number of the request that fails, not counting Hello.
 
   // Returns the fields in this order, separated by colons, without the defaults at the end.
   std::string ToString() const;

@@ -71,7 +71,7 @@ shards::SlotSet AtStake(const State& state, const Log& log) {
   return slots;
 }
 
-// A slot has one owner in each epoch, and epochs and users do not go back.
+// A slot has one owner in each epoch, and neither epochs nor users are ever rolled back.
 void CheckShard(State& state, const Log& log, int slot) {
   const uint64_t epoch = log.shard->directory.slots.At(RangeOf(slot).ranges()[0].first).epoch;
   Service& served = state.served[slot];
@@ -186,7 +186,7 @@ void NoteCopy(State& state, const Drive& copy) {
   const raft::Membership& group = copy.group();
   GenerationOf(state, group).copied = true;
   NoteForgetful(state, group.shard);
-  // A node that has served vouches for its group, so the witness is not asked.
+  // A node that has served vouches for its shard, so the witness is not asked.
   for (const Machine& m : state.machines) {
     state.beyond_limits |= copy.log.shard && m.up &&
                            m.drive.group().generation == group.generation &&

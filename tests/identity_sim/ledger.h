@@ -6,14 +6,15 @@
 
 namespace kiwi::identity::sim {
 
-// Returns true if a higher generation of the group has been born.
+// Returns true if a higher generation of the shard has begun.
 bool IsSuperseded(const State& state, const raft::Membership& group);
-// Notes a bootstrap record for a new cluster, and checks that no old one is in the way.
+// Notes a bootstrap record for a new cluster, and checks that its nodes do not belong to an
+// existing cluster.
 void NoteBootstrap(State& state, const JoinToken& record);
-// Notes what a confirmed plan promises, and checks that it is true to the nodes.
+// Notes what a confirmed plan promises, and checks the plan against the real state of the nodes.
 void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan);
-// Call when a disk takes a join token, with the log that it begins with. The first one of a
-// generation must keep the promises of the plan. All other losses are then forgiven.
+// Call when a disk accepts a join token, with the log that it begins with. The first disk of a
+// generation must have the writes that the plan promised to keep. Any other write may then be lost.
 void NoteToken(State& state, int machine, const JoinToken& token, const Log& log);
 // Notes that a copy of a disk has decided something in its generation.
 void NoteCopy(State& state, const Drive& copy);
@@ -21,7 +22,8 @@ void NoteCopy(State& state, const Drive& copy);
 void NoteDealings(State& state, int leader);
 // Notes that a witness has confirmed a shard.
 void NoteConfirmed(State& state, int witness, int leader);
-// Checks that the leader may serve the slot. Returns false if its writes are outside the limits.
+// Checks that the leader may serve the slot. Returns false if the limits in README.md exempt its
+// writes from the checks.
 bool CheckService(State& state, int leader, int slot);
 
 Writes WritesIn(const State& state, const shards::SlotSet& slots);

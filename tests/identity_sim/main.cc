@@ -1,4 +1,4 @@
-// The simulator of operators. README.md describes its modes.
+// The identity simulator. README.md describes its modes.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -60,7 +60,7 @@ int Replay(const Layout& layout, uint64_t seed, std::span<const std::string> tex
   State state = Begin(layout, seed);
   const auto play = [](State& on, const Action& action) {
     Play(on, action);
-    State shown = on;  // Describing it draws random numbers.
+    State shown = on;  // A copy, because describing the state draws random numbers.
     Print(shown, action);
   };
   for (const std::string& text : texts) {

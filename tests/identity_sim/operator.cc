@@ -20,7 +20,8 @@ shards::ShardId ShardOf(const State& state, int machine) {
   return state.machines[machine].drive.group().shard;
 }
 
-// Plays one action. It runs beside the machine that the action names, on the same side of the cut.
+// Performs one action. The operator is on the same side of the cut as the machine that the action
+// names.
 class Operator final : public Nodes {
  public:
   Operator(State& state, const Action& action)
@@ -40,7 +41,7 @@ class Operator final : public Nodes {
   void Create(const std::vector<int>& machines, bool stores_record);
   bool Add(int leader, int machine);
   void Replace(int leader, raft::NodeId id, int machine);
-  // Returns kAborted if the group can continue.
+  // Returns kAborted if the shard needs no recovery.
   Status RecoverFrom(int machine, Source source, raft::NodeId donor);
   Status Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed, RecoveryPlan& plan);
   // Fills answering_ and stored_, and returns what they know of the machine's shard.
@@ -225,7 +226,7 @@ raft::Membership Operator::SurveyShards(int machine) {
     answering_.push_back(*m.drive.log.shard);
     users_ = std::max(users_, m.drive.log.users);
   }
-  // The first bootstrap has named the cluster.
+  // The cluster id is that of the first bootstrap.
   group.cluster_id = state_.generations.front().cluster_id;
   shards::Directory directory = shards::NewestDirectory(answering_);
   directory.Merge(shards::NewestDirectory(stored_));
@@ -401,7 +402,7 @@ void Operator::Act() {
 // `first` on.
 int FindUnserved(State& state, int first) {
   Servers servers(state);
-  // Only an operator can tell to which of two clusters a node belongs that does not know it itself.
+  // If two clusters exist, only an operator can assign a node that does not know its own cluster.
   std::set<uint64_t> clusters;
   for (const Machine& machine : state.machines) clusters.insert(machine.drive.group().cluster_id);
   clusters.erase(0);

@@ -8,7 +8,7 @@ namespace kiwi::identity::sim {
 
 // Returns the state before the first action. The layout must outlive it.
 State Begin(const Layout& layout, uint64_t seed);
-// Plays the action, lets the servers work, and checks the invariants.
+// Performs the action, lets the servers work, and checks the invariants.
 void Play(State& state, const Action& action);
 // Heals the network, starts all machines, and follows their advice. All must serve after a few
 // commands.

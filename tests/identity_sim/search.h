@@ -16,7 +16,7 @@ std::span<const Layout> Layouts();
 
 struct Finding {
   std::string violation;  // Empty if there is none.
-  std::string replay;     // The arguments that play it again.
+  std::string replay;     // The arguments that replay the sequence.
 };
 
 struct Counts {
@@ -27,7 +27,8 @@ struct Counts {
 
 // Tries all sequences of up to `depth` actions, and Finish after each. Returns the first violation.
 Finding SearchAll(const Layout& layout, int depth, Counts* counts);
-// Plays 6 to 25 random actions, and then Finish. A violation comes with as few actions as possible.
+// Performs 6 to 25 random actions, and then Finish. A failing sequence is shortened as far as
+// possible.
 Finding SearchSeed(const Layout& layout, uint64_t seed, Counts* counts);
 
 }  // namespace kiwi::identity::sim

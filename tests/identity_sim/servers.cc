@@ -95,7 +95,7 @@ Result<std::string> Servers::Handle(int machine, const Request& request) {
     d.staged = d.log;
     return NameOfFile(d.log);
   } else if (const auto* const write = std::get_if<WriteStaged>(&request)) {
-    d.staged = state_.backups[write->offset];  // In place of its bytes.
+    d.staged = state_.backups[write->offset];  // The offset selects a backup; no bytes are sent.
     return NameOfFile(*d.staged);
   } else {
     return Encode(View(machine));
@@ -151,7 +151,7 @@ void Servers::Disconnect() {
     const auto follows = [&](int m) { return machines[m].leader == l; };
     if (!follows(l) || (Connects(l, l) && IsMajority(l, follows))) continue;
     machines[l].leader = kNobody;
-    if (Runs(l)) drive(l).log.index += 3;  // It goes on appending for a moment.
+    if (Runs(l)) drive(l).log.index += 3;  // It keeps appending for a moment.
   }
   for (int m = 0; m < state_.size(); ++m) {
     const int l = machines[m].leader;
@@ -422,7 +422,7 @@ bool Servers::Run(int rounds) {
     bool changed = false;
     for (int m = 0; m < size; ++m) changed |= state_.machines[m].leader == m && Lead(m);
     for (int m = 0; m < size; ++m) changed |= Elect(m);
-    Serve();  // Before the greetings, so that old disks get their chance.
+    Serve();  // Before the greetings, so that old disks can serve before they are fenced.
     for (int pair = 0; pair < size * size; ++pair) changed |= Greet(pair / size, pair % size);
     for (int m = 0; m < size; ++m) {
       const bool asks = drive(m).kind == Disk::kUninitialized ||
@@ -442,7 +442,7 @@ bool Servers::Run(int rounds) {
   return false;
 }
 
-// An old generation serves on only while it cannot meet a later one.
+// An old generation may keep serving only while it cannot meet a later one.
 void Servers::CheckRest() {
   for (int m = 0; m < state_.size(); ++m) {
     if (state_.machines[m].leader == kNobody) continue;

@@ -1,7 +1,7 @@
 // The servers' automatic behaviour: they carry out the rules of src/raft/identity, over an abstract
 // model of Raft.
 //
-// A group commits at once on all connected members, if a majority of its voters is among them. A
+// A shard commits at once on all connected members, if a majority of its voters is among them. A
 // member is connected only with the disk that the leader's membership names, and in the same
 // generation.
 #pragma once
@@ -17,7 +17,7 @@
 
 namespace kiwi::identity::sim {
 
-// Keeps a reference to the state, and has none of its own.
+// Operates on `state`, and keeps no state of its own.
 class Servers {
  public:
   explicit Servers(State& state) : state_(state) {}
@@ -33,7 +33,7 @@ class Servers {
   void Wipe(int machine);
   // Ends the connections and leaderships that cannot last. Call it after each fault.
   void Disconnect();
-  // Lets the servers work for some rounds. Returns true if they have come to rest.
+  // Lets the servers work for some rounds. Returns true if they have nothing left to do.
   bool Run(int rounds);
   // Lets clients write to every node that accepts.
   void Serve();
@@ -43,7 +43,7 @@ class Servers {
   void CommitLearner(int leader, const raft::Member& member);
   void CommitRemoval(int leader, raft::NodeId id);
 
-  uint64_t operator()() { return state_.random.Next(); }  // As Entropy.
+  uint64_t operator()() { return state_.random.Next(); }  // Serves as an Entropy source.
 
  private:
   Drive& drive(int machine) const { return state_.machines[machine].drive; }
@@ -58,7 +58,7 @@ class Servers {
   bool Greet(int from, int to);
   bool Hear(int machine, const NodeView& self, const NodeView& other);
   std::vector<Surveyed> SurveyFrom(int machine, std::span<const Address> addresses) const;
-  // Takes one step of a node that is no member, unless `act` is false. Returns its condition
+  // Takes one step of a node that is not a member, unless `act` is false. Returns its condition
   // afterwards.
   Condition Enter(int machine, bool act);
   Status Ask(int machine, const NodeView& self, int leader, bool act);

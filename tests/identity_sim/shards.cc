@@ -309,7 +309,7 @@ bool Shards::Gossip() {
 }
 
 void Shards::CheckRest() {
-  std::array<int, kShards + 1> near_first{};  // The groups that serve on the side of shard 1.
+  std::array<int, kShards + 1> near_first{};  // Per shard: serving leaders that reach shard 1.
   int first = kNobody;
   for (int l = 0; l < state_.size(); ++l) {
     if (Serves(l) && log(l).shard->id == kFirstShard) first = l;

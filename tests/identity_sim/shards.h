@@ -16,14 +16,15 @@ namespace kiwi::identity::sim {
 std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart& start);
 void ApplyCommands(const JoinToken& record, Log* log);
 
-// Keeps a reference to the state, and has none of its own.
+// Operates on `state`, and keeps no state of its own.
 class Shards {
  public:
   explicit Shards(State& state) : state_(state), servers_(state) {}
 
   // Makes shards of the layout's other machines, and spreads the slots. Shard 1 must run.
   void Bootstrap();
-  // Both return true if they have changed anything. Work is immediate, and Gossip is periodic.
+  // Work does what a leader does immediately, and Gossip what it does periodically. Both return
+  // true if they have changed anything.
   bool Work();
   bool Gossip();
   void CheckRest();
@@ -35,7 +36,7 @@ class Shards {
   Log& log(int machine) const { return state_.machines[machine].drive.log; }
   // Returns true if the machine leads a shard, and has checked in.
   bool Serves(int machine) const;
-  // Returns the leader that the machine reaches under that number, or kNobody.
+  // Returns the leader of shard `id` as the machine reaches it, or kNobody.
   int Route(int machine, shards::ShardId id);
   Status Change(int leader, FunctionRef<Status(shards::ShardState&, Writes&)> change);
   Status Apply(int leader, const shards::DirectoryChange& change);

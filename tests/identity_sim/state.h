@@ -26,7 +26,7 @@ inline constexpr size_t kWritesMax = 256;
 inline constexpr shards::ShardId kShards = 3;
 inline constexpr int kSlots = 4;
 
-// Returns the real slots for which one of the simulator's stands.
+// Returns the range of real slots that a simulated slot represents.
 shards::SlotSet RangeOf(int slot);
 
 // A set of clients' writes, by their positions in the ledger.
@@ -46,7 +46,7 @@ Address AddressOfMachine(int machine);
 // Returns kNobody if no machine could have the address.
 int MachineAt(const Address& address);
 
-// A log with its effect. A checkpoint and a backup have the same form.
+// A log and the state that results from it. A checkpoint and a backup have the same form.
 struct Log {
   std::shared_ptr<const raft::Membership> membership = std::make_shared<raft::Membership>();
   raft::Term term = 0;
@@ -80,7 +80,7 @@ struct Drive {
 };
 
 struct Exporter {
-  uint64_t number = 0;  // Of the migration.
+  uint64_t number = 0;  // Identifies the migration.
   uint64_t chunks = 0;
   shards::ExportDriver driver;
 };
@@ -93,7 +93,7 @@ struct Machine {
   bool foreign = false;  // Another owner has configured it, without peers.
 
   int leader = kNobody;
-  Condition checked{identity::State::kWaiting, "", Advice::kRecover};  // By the witness.
+  Condition checked{identity::State::kWaiting, "", Advice::kRecover};  // The witness's verdict.
   Exporter exporter;
 
   void Restart() {
@@ -118,9 +118,9 @@ struct Generation {
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t id = 0;
-  bool born = false;    // A disk has taken the record.
+  bool born = false;    // A disk has accepted the record.
   bool copied = false;  // A copy of a disk has decided something in it.
-  // The promise of a recovery's plan: these writes, and all of the generations up to
+  // The recovery's plan promises to keep these writes, and all writes of the generations up to
   // `lossless_up_to`.
   Writes promised;
   uint64_t lossless_up_to = 0;
@@ -145,16 +145,16 @@ struct State {
   std::shared_ptr<const LateRequest> late;
 
   std::vector<Write> writes;
-  Writes owed;  // Acknowledged, and not forgiven.
+  Writes owed;  // Acknowledged writes that must not be lost.
   std::vector<Generation> generations;
   std::array<Writes, kSlots> writes_in;
   std::array<Service, kSlots> served;
   std::array<uint64_t, kShards + 1> witnessed_users{};
   std::array<size_t, kShards + 1> newest_entry{};
-  std::bitset<kShards + 1>
-      forgetful;               // These shards have lost entries since all were last in touch.
+  // The shards that have lost entries since all shards were last in contact.
+  std::bitset<kShards + 1> forgetful;
   bool beyond_limits = false;  // The invariants between shards no longer apply.
-  std::string violation;       // The first one.
+  std::string violation;       // The first violation found.
 
   int size() const { return static_cast<int>(machines.size()); }
   // Returns true if `later` has all committed entries of `log`.

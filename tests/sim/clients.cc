@@ -1,5 +1,5 @@
-// The workload: clients that write and read registers anywhere in the cluster, one operation each
-// at a time, and give up on answers that take too long.
+// The workload: clients write and read registers on any node. Each has one operation in flight, and
+// gives up on answers that take too long.
 #include <algorithm>
 
 #include "sim/simulation.h"

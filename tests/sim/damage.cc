@@ -1,6 +1,6 @@
 // Disk damage: a member loses any suffix of its log, its term and vote, or everything with its
-// checkpoint. The member knows that it is damaged, and safety must hold however many are. At the
-// end of a run, a follower's disk also goes back in time without its knowledge.
+// checkpoint. The member knows that it is damaged, and safety must hold however many members are
+// damaged. At the end of a run, a follower's disk is also rolled back without its knowledge.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -84,7 +84,7 @@ void Simulation::DamageAtEnd() {
 void Simulation::CheckUnnoticedLoss(const std::set<NodeId>& core) {
   if (profile_.membership || core.size() < std::max<size_t>(3, nodes_.size())) return;
   Node& node = *nodes_[random_.Below(nodes_.size())];
-  // A copy from the time of a recovery would hold the mark of that damage.
+  // Skip a copy that was taken during a recovery: it is marked as damaged, so the node would know.
   if (node.raw->role() == raft::Role::kLeader || node.old_disk_damaged) return;
   ++report_.losses_unnoticed;
   CrashNode(node, false);

@@ -1,6 +1,6 @@
 // Simulates a member whose disk is emptied, and so loses its acknowledgements and votes. As with
-// the real transport, no node hears it until the membership names its new log. An operator or the
-// leader readmits it as a learner, and it votes once it has caught up.
+// the real transport, no node hears it until the membership names its new disk id. An operator or
+// the leader readmits it as a learner, and it votes once it has caught up.
 #include <algorithm>
 
 #include "raft/core/core.h"

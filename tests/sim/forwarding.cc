@@ -48,7 +48,7 @@ bool Simulation::Forward(Node& node, NodeId leader, ForwardMessage message) {
   return true;
 }
 
-// A refusal takes the follower's present connection, which need not be the one that carried the
+// A refusal takes the follower's current connection, which need not be the one that carried the
 // write.
 void Simulation::Refuse(const Node& node, const Refusal& refusal) {
   const Node& follower = *Find(refusal.origin.node);

@@ -35,7 +35,7 @@ class History {
   std::vector<Op> ops_;
 };
 
-// `ops` are those of one key, without the failed ones.
+// Checks the operations on one key. `ops` must not include failed operations.
 bool IsLinearizable(const std::vector<Op>& ops);
 
 }  // namespace kiwi::sim

@@ -1,5 +1,5 @@
-// The host of one simulated node. It follows the contract of core.h in every order that it allows,
-// and may crash at any point.
+// The host of one simulated node. It performs the steps of core.h in any order that the contract
+// allows, and may crash at any point.
 #include <algorithm>
 #include <cmath>
 
@@ -65,8 +65,8 @@ void Simulation::CheckLeaseIsPromised(const Node& leader) const {
     throw Violation("lease: that of node " + std::to_string(leader.id) + " outlasts the promises");
 }
 
-// No lease reaches into the term of another leader, whether or not a client happens to read at that
-// moment.
+// Checks that no lease extends into the term of another leader, whether or not a client happens to
+// read at that moment.
 void Simulation::CheckLeasesEnded(const Node& leader) const {
   for (const auto& node : nodes_) {
     if (node->up && node->missed_ticks == 0 && node->raw->term() < leader.raw->term() &&
@@ -129,7 +129,7 @@ void Simulation::CrashNode(Node& node, bool restart, bool loses_end) {
   ++report_.crashes;
   StopProposer(node);
   ForgetClients(node);
-  // The system closes the connections of a process that ended; a machine just falls silent.
+  // The kernel closes the connections of a killed process, but a crashed machine just falls silent.
   if (random_.OneIn(2)) BreakConnections(node.id);
   switch (node.disk.Crash(&random_)) {
     case SimDisk::Loss::kNone:

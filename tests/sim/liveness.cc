@@ -75,7 +75,7 @@ void Simulation::CheckLiveness() {
   if (lost && (core.size() < nodes_.size() || MembershipMayChange() || !CompleteLogQuorum())) {
     return;  // An operator must decide.
   }
-  // An emptied node needs a snapshot, which two voters cannot take before their first commits.
+  // An emptied node needs a snapshot, but none can exist until the first entries are committed.
   if (lost && invariants_.CommittedIndex() < 2) return;
   healing_ = true;
   clogged_.clear();
@@ -114,7 +114,8 @@ Time Simulation::SlowestTick() const {
   return slowest;
 }
 
-// Runs the cluster until `done`, which it asks once a tick. Returns false if that takes too long.
+// Runs the cluster until `done` returns true, checking once per tick. Returns false if that takes
+// too long.
 bool Simulation::RunHealed(const std::set<NodeId>& core, FunctionRef<bool()> done) {
   Time election_us = 0;
   for (const auto& node : nodes_) election_us = std::max(election_us, node->election_us);

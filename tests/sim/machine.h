@@ -1,5 +1,5 @@
-// The state machine that the simulated nodes replicate: a few registers, and a digest of all that
-// was ever applied.
+// The state machine that the simulated nodes replicate: a few registers, and a digest of everything
+// applied so far.
 #pragma once
 
 #include <array>

@@ -103,7 +103,7 @@ int main(int argc, char** argv) {
   }
   const double seconds =
       std::chrono::duration<double>(std::chrono::steady_clock::now() - begin).count();
-  // Few events say little about how often something rare happens.
+  // Enforce the floors only in long runs, because a short one may miss rare situations by chance.
   bool met = true;
   const bool has_floors = total.events >= 2000000;
   std::string text = total.Format(has_floors, &met);

@@ -1,4 +1,4 @@
-// Faults, and operators' actions at the worst moments.
+// Injects faults and operator actions, preferably at the worst moments.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -181,7 +181,7 @@ void Simulation::Partition() {
   cuts_in_flight_ = random_.OneIn(2);
   const size_t n = nodes_.size();
   switch (random_.Below(6)) {
-    case 0: {  // in two
+    case 0: {  // two partitions
       ++report_.partitions;
       std::vector<bool> side(n);
       for (size_t i = 0; i < n; ++i) side[i] = random_.OneIn(2);
@@ -212,7 +212,7 @@ void Simulation::Partition() {
       for (NodeId a = 1; a <= n; ++a) blocked_.insert(in ? std::pair(a, cut) : std::pair(cut, a));
       break;
     }
-    default: {  // a chain: each speaks only with its neighbours
+    default: {  // a chain: each node reaches only its neighbours
       ++report_.chains;
       for (NodeId a = 1; a <= n; ++a) {
         for (NodeId b = 1; b <= n; ++b) {
@@ -312,14 +312,15 @@ void Simulation::TakeCheckpoint(Node& node) {
            static_cast<uint32_t>(node.id - 1));
 }
 
-// A sole voter is trusted whatever it has lost.
+// Crashes a machine, which may lose entries. A sole voter loses none, because it could not recover
+// them from a peer.
 void Simulation::CrashMachine(Node& node) {
   if (!node.up) return;
   const bool alone = LatestConf().voters.size() < 2 || node.raw->membership().voters.size() < 2;
   CrashNode(node, true, !alone);
 }
 
-// A crash's lost entries matter most if few other nodes have them, and the leader is unreachable
+// Entries lost in a crash matter most if few other nodes have them, and the leader is unreachable
 // just then.
 void Simulation::LoseWithLeader(Node& node) {
   Node* const leader = PickLeader();

@@ -38,7 +38,8 @@ class PoisonSimulation {
 
  private:
   enum Fault : uint8_t { kKill, kLoseLog, kRemove, kConsent, kFaults };
-  // A record fails on a node with this chance. A silent one fails by a kill, which runs no handler.
+  // How a record behaves on a node: `percent` is its chance to fail. A silent record gets the
+  // process killed, so no signal handler runs.
   struct Nature {
     uint64_t percent = 0;
     raft::NodeId immune = raft::kNoNode;
@@ -57,12 +58,12 @@ class PoisonSimulation {
     raft::NodeId id = raft::kNoNode;
     bool up = false;
     bool retired = false;
-    // These survive a restart.
+    // State that survives a restart.
     raft::LogIndex last_index = 0;
     bool recovering = false;  // The log may lack entries that the node has applied.
     raft::ApplyMark mark;
     State checkpoint;
-    // These do not.
+    // State that a restart clears.
     raft::PoisonTracker tracker;
     State state;
     std::set<RecordPosition> to_skip;
@@ -215,7 +216,7 @@ class PoisonSimulation {
     log_.push_back(std::move(next));
   }
 
-  // A removed node goes on receiving entries, as it does until the leader has applied its removal.
+  // A removed node keeps receiving entries, as it does until the leader has applied its removal.
   void Replicate(Node& node) {
     if (!IsMember(node) && random_.OneIn(8)) return Stop(node);
     node.last_index = log_.size();
@@ -271,7 +272,7 @@ class PoisonSimulation {
     removal_ = log_.size();
   }
 
-  // Does what PoisonResolver does, and what an operator does who has waited long enough.
+  // Does what PoisonResolver does, and acts as an operator once the wait has been long enough.
   void Resolve(const raft::Hold& hold) {
     Node& leader = *leader_;
     leader.reports[leader.id] = ReportOf(leader);

@@ -182,14 +182,15 @@ SimDisk::Loss SimDisk::Crash(Random* random) {
 
 bool SimDisk::LoseEnd(Random* random) {
   SimLog log;
-  std::vector<size_t> ends;  // where the disk could end
+  std::vector<size_t> ends;  // offsets at which the disk may be cut
   std::string_view rest = bytes_;
   std::string_view payload;
   raft::HardState hard;
   while (GetRecord(&rest, &payload)) {
     DiskBatch batch;
     if (!DecodeBatch(payload, &batch)) return false;
-    // A start replaces a log that contradicts its checkpoint before the core sees it (Engine).
+    // Like a real node at startup, replace a log that contradicts its checkpoint before the core
+    // sees it.
     const bool corrects =
         !batch.entries.empty() &&
         batch.entries.front().index <= std::min(log.LastIndex(), checkpoint_->applied);

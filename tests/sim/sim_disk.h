@@ -42,7 +42,7 @@ class SimLog final : public raft::LogReader {
 
   const raft::HardState& hard_state() const { return state_.hard_state; }
   const raft::SnapshotMeta& snapshot() const { return snapshot_; }
-  // While set, GetSnapshot() says that one is being made.
+  // While set, GetSnapshot() reports that a snapshot is being made.
   void SetSnapshotBusy(bool busy) { snapshot_busy_ = busy; }
   // While slow, requested entries must be fetched first. wanted() is the first such entry, or 0.
   void SetSlow(bool slow) { slow_ = slow; }

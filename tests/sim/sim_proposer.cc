@@ -282,8 +282,8 @@ void SimProposer::Crash() {
   while (!open_.empty()) Finish(*open_.front(), WriteResult::kUnknown);
 }
 
-// After a broken connection, nothing but the deadline ends a write that is not sent again, or whose
-// refusal was lost or proved nothing.
+// Ignores writes that only their deadline can end: after a broken connection, those that are not
+// resent, and those whose refusal was lost or inconclusive.
 bool SimProposer::AwaitsOutcome() const {
   return std::ranges::any_of(open_, [this](const SimProposal* proposal) {
     const Attempt& attempt = proposal->attempt;

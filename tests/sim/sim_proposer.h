@@ -57,7 +57,7 @@ class SimProposer {
   SimProposer(uint16_t run_id, Parts parts);
 
   void Propose(Record::Write write);
-  // Makes the write decline retries, as that of a client who has left does.
+  // Makes the write decline retries, like the write of a client that has disconnected.
   void Disown(uint32_t value);
   // Builds or forwards one batch. Returns true if it has proposed an entry to the core.
   bool Batch();
@@ -80,7 +80,7 @@ class SimProposer {
   void Crash();
 
   bool idle() const { return open_.empty(); }
-  // Returns true if a write is open that a healthy cluster must settle without the help of a
+  // Returns true if there is an open write that a healthy cluster must settle without waiting for a
   // deadline.
   bool AwaitsOutcome() const;
 

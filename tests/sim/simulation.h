@@ -1,5 +1,5 @@
-// A cluster of real cores over a simulated network, simulated disks and simulated time, all of it
-// drawn from one seed. Run() throws Violation at the first broken promise.
+// A cluster of real cores over a simulated network, simulated disks and simulated time, all derived
+// from one seed. Run() throws Violation as soon as an invariant is violated.
 //
 //   simulation.cc  the event loop, the network        host.cc        one node's host: Readys, disk
 //   nemesis.cc     faults, membership, checkpoints    clients.cc     the workload
@@ -39,12 +39,12 @@ using raft::NodeId;
 using raft::Term;
 using Time = uint64_t;  // simulated, microseconds
 
-// Drawn for each seed: which faults there are and how the nodes are set up (swarm testing: each run
-// has some faults often and others never).
+// The faults and node options of one run, drawn from its seed. Each run injects some faults often
+// and others never (swarm testing).
 struct Profile {
   raft::CoreOptions core;
   size_t first_voters = 3;
-  Time tick_us = 10000;      // of a typical node
+  Time tick_us = 10000;      // tick length of a typical node
   bool mixed_timing = true;  // Each start of a node draws its tick and timeouts anew.
   int drift_percent_max = 0;
   Time delay_us_max = 3000;
@@ -116,7 +116,7 @@ class Simulation {
     bool log_maybe_truncated = false;  // its disk has lost entries that it had acknowledged
     bool vote_maybe_lost = false;
     uint32_t run_id = 0;
-    uint64_t log_id = 1;  // another one after its disk was emptied
+    uint64_t log_id = 1;  // disk id; changes when the disk is emptied
     Time tick_us = 0;
     Time election_us = 0;  // its shortest election timeout
     Time paused_until = 0;
@@ -125,7 +125,7 @@ class Simulation {
     Time full_disk_until = 0;
     bool fail_next_sync = false;
     SimDisk disk;
-    std::optional<SimDisk> old_disk;  // Damage takes the disk back to this copy.
+    std::optional<SimDisk> old_disk;  // Damage rolls the disk back to this copy.
     bool old_disk_damaged = false;
     std::unique_ptr<SimLog> log;  // the durable part of the disk
     std::unique_ptr<raft::Core> raw;
@@ -154,7 +154,7 @@ class Simulation {
   };
   struct Client {
     bool busy = false;
-    uint64_t sequence = 0;  // of the operation under way; answers to others are ignored
+    uint64_t sequence = 0;  // identifies the current operation; other answers are ignored
   };
   enum class EventKind : uint8_t {
     kTick,
@@ -188,7 +188,7 @@ class Simulation {
     uint64_t sequence = 0;
     EventKind kind = EventKind::kTick;
     uint32_t slot = 0;    // node, message, connection or client
-    uint32_t run_id = 0;  // of the node: events of an earlier one are ignored
+    uint32_t run_id = 0;  // the node's run; events of an earlier run are ignored
     uint64_t arg = 0;
     bool operator<(const Event& other) const {
       return at != other.at ? at > other.at : sequence > other.sequence;
@@ -198,7 +198,7 @@ class Simulation {
     Message message;
     MachinePtr state;  // with a snapshot
     uint32_t from_run_id = 0;
-    // The receiver's log when the connection began, and whether the two accepted each other's.
+    // The receiver's disk id when the connection began, and whether each end accepted the other's.
     uint64_t to_log = 0;
     bool accepted = true;
   };
@@ -330,7 +330,7 @@ class Simulation {
   const bool empties_;     // Disks are emptied, one at a time; no other membership changes.
   const bool damages_;     // Disks lose what was synced.
   const bool donated_;     // node 1 brings committed entries, and the others begin without roles
-  NodeId emptied_ = raft::kNoNode;  // and not a voter again yet
+  NodeId emptied_ = raft::kNoNode;  // the emptied node, until it is a voter again
   Report report_;
   Time now_ = 0;
   uint64_t sequence_ = 0;

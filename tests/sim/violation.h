@@ -1,4 +1,4 @@
-// The exception by which the simulator reports a broken promise.
+// The exception by which the simulator reports a violated invariant.
 #pragma once
 
 #include <stdexcept>

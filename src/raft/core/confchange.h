@@ -2,8 +2,9 @@
 //
 // A change of at most one voter takes effect at once (a simple change), because the old and new
 // majorities overlap. Any other change enters a joint configuration, in which both majorities must
-// agree, and an empty change leaves it again. Addresses and other member records change in the same
-// way, with or without roles. Every node computes the same result from the same change.
+// agree, and an empty change leaves it again. A change may also update member records, such as
+// addresses, with or without changing roles. Every node computes the same result from the same
+// change.
 #pragma once
 
 #include "base/status.h"

@@ -48,7 +48,7 @@ namespace kiwi::raft {
 // default drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
 
-// Nodes of one cluster may differ in all options except check_quorum.
+// All nodes of a cluster must agree on check_quorum. The other options may differ.
 struct CoreOptions {
   NodeId id = kNoNode;
   int64_t tick_ms = 50;
@@ -116,12 +116,13 @@ class Core {
   // timeouts count at most one heartbeat interval of it, because messages may still be unread.
   void Tick(uint64_t count = 1);
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
-  // node elects itself as soon as its vote is durable. kFailedPrecondition: not a voter. kBusy: a
-  // committed membership change is not applied yet, or the current leader may hold a lease (never
-  // in a cluster that always had one voter).
+  // node elects itself as soon as its vote is durable. Returns kFailedPrecondition if this node is
+  // not a voter, or is recovering lost entries. Returns kBusy if a committed membership change is
+  // not applied yet, or if the current leader may hold a lease. No lease stands in the way in a
+  // cluster that has always had one voter.
   Status Campaign();
-  // Appends an entry. Errors: kNotLeader (also during a transfer); kBusy: too many uncommitted
-  // bytes, nothing appended.
+  // Appends an entry. Returns kNotLeader unless this node leads, and also during a leadership
+  // transfer. Returns kBusy, and appends nothing, if too many bytes are uncommitted.
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
@@ -153,9 +154,9 @@ class Core {
   // that change is applied. It does nothing while another node may lead.
   void CommitAlone();
   Status TransferLeadership(NodeId target);
-  // The connection to `id` broke, or a message to it was dropped. The leader returns to probing. A
-  // follower of `id` campaigns as soon as the leader's lease must have ended and a short random
-  // time has passed, unless it hears from a leader before.
+  // Reports that the connection to `id` broke, or that a message to it was dropped. The leader
+  // returns to probing. A follower of `id` campaigns as soon as the leader's lease must have ended
+  // and a short random time has passed, unless it hears from a leader first.
   void ReportUnreachable(NodeId id);
   // Reports the result of a kSnapshot message: true once `id` has the state, false if the transfer
   // was given up. Report every snapshot; until then the leader sends only heartbeats to `id`.
@@ -166,7 +167,7 @@ class Core {
   // Permanently makes this node a follower without a leader. It ignores all messages and commits
   // nothing more, but still hands out committed entries.
   void Retire();
-  // Commits the whole durable log after Retire. Safe only once a forced recovery has ended this
+  // Commits the whole durable log after Retire. Safe only once a disaster recovery has ended this
   // node's Membership::generation, so that no leader can replace those entries.
   void CommitRetired();
 

@@ -139,7 +139,7 @@ void Core::HandleVote(const Message& m) {
   // A recovering node may have lost entries, so comparing logs proves nothing. It votes only for a
   // candidate that is in every quorum, and so has all committed entries.
   const bool grant = may && (recovery_ ? m.in_every_quorum : log_.IsUpToDate(m.index, m.log_term));
-  if (!grant && term_ == 0) return;  // A response needs a term, and this node has lost its own.
+  if (!grant && term_ == 0) return;  // This node has lost its term, so cannot respond.
   Message response;
   response.type = pre ? MessageType::kPreVoteResponse : MessageType::kVoteResponse;
   response.to = m.from;

@@ -2,7 +2,7 @@
 // states:
 //
 //   probe      the matching index is unknown: one append at a time
-//   replicate  it is known: appends are pipelined within a window
+//   replicate  the matching index is known: appends are pipelined within a window
 //   snapshot   the follower needs compacted entries: it gets none until it has a snapshot
 #pragma once
 

@@ -2,12 +2,12 @@
 // holds all entries that are not durable yet and the most recent durable ones, so that nothing is
 // read back in a steady state.
 //
-//   first_index      handed_out      persisted       commit           last_index
-//   |-- storage ---------|---------------|--------------|------------------|
-//                 offset |------------------ tail -------------------------|
+//   FirstIndex()       offset_       persisted()            LastIndex()
+//   |--------------- storage ---------------|
+//                         |---------------- tail -----------------|
 //
-// (commit may also be below persisted. Entries are applied only if they are both committed and
-// persisted.)
+// The commit index may lie on either side of persisted(). An entry is applied only once it is both
+// committed and persisted.
 //
 // Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and
 // OnPersisted(number) confirms this batch and all before it. If entries are replaced meanwhile,

@@ -204,8 +204,8 @@ void Core::ExpireForwardedReads() {
 
 void Core::HandleReadIndex(const Message& m) {
   if (reads_.size() + early_reads_.size() >= kMaxPendingReads) return;
-  if (LacksEntry(m.index, m.log_term))
-    return;  // The follower may not know yet that it has diverged.
+  // Ignore a diverged follower, which may not know yet that it has diverged.
+  if (LacksEntry(m.index, m.log_term)) return;
   const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
   if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read);
   AddRead(read);

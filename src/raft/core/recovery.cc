@@ -6,10 +6,9 @@
 // part in elections until its own log matches up to there. That covers everything that was
 // committed with its help:
 //   - A leader has all entries that were committed in earlier terms.
-//   - Entries that the node acknowledged to this leader lie before the end of the leader's log. The
-//   target is that end
-//     and not the commit index, because an old acknowledgement may still arrive and commit an
-//     entry.
+//   - Entries that the node acknowledged to this leader lie before the end of the leader's log.
+//     The target is that end and not the commit index, because an old acknowledgement may still
+//     arrive and commit an entry.
 // The request also makes the leader forget the node's acknowledgements, so that it sends the
 // entries again.
 //

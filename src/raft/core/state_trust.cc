@@ -3,7 +3,7 @@
 //
 // A snapshot replaces the whole log, and the follower must not drop an entry that it has
 // acknowledged. So the snapshot must reach the end of the follower's log, and be newer than its
-// state. The follower therefore stops applying, accepts entries until it has an unapplied one of
+// state. The follower therefore stops applying, accepts entries until it has an unapplied entry of
 // the leader's term, and then accepts no more. The leader can always commit that entry, even if it
 // needs this follower for a quorum, and then creates the snapshot.
 #include "raft/core/core.h"

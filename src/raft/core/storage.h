@@ -55,9 +55,9 @@ class LogReader {
 
   virtual Result<InitialState> GetInitialState() const = 0;
   // Returns the entries in [lo, hi): at least one, then as many as fit in max_bytes (sum of payload
-  // sizes); max_bytes = 0 returns exactly one, and lo >= hi none. kCompacted if lo < first_index;
-  // kUnavailable if hi > last_index + 1. kBusy if reading takes long: the core asks again after
-  // Core::OnEntriesFetched.
+  // sizes); max_bytes = 0 returns exactly one, and lo >= hi none. Fails with kCompacted if lo <
+  // first_index, and with kUnavailable if hi > last_index + 1. Fails with kBusy if the read would
+  // take long; the core then asks again after Core::OnEntriesFetched.
   virtual Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi,
                                              uint64_t max_bytes) const = 0;
   // Valid for first_index - 1 <= index <= last_index; otherwise kCompacted or kUnavailable.
@@ -67,7 +67,7 @@ class LogReader {
   virtual LogIndex LastIndex() const = 0;
   // Returns the membership changes from index `from` on. The default reads all entries.
   virtual Result<std::vector<Entry>> ConfChanges(LogIndex from) const;
-  // Returns the most recent snapshot; its index is 0 if there is none.
+  // Returns the most recent snapshot, whose index is 0 if there is none. Fails with
   // kSnapshotTemporarilyUnavailable while one is being made.
   virtual Result<SnapshotMeta> GetSnapshot() const = 0;
 };
@@ -84,9 +84,9 @@ class Storage : public LogReader {
   // Records that the state machine has a durable checkpoint up to meta.index (<= last_index). Keeps
   // the entries. Returns kSnapshotOutOfDate if `meta` is not newer than the current snapshot.
   virtual Status CreateSnapshot(const SnapshotMeta& meta) = 0;
-  // Removes entries up to and including index. kCompacted if index < first_index. kUnavailable if
-  // index > last_index or above the snapshot's index, because entries without a snapshot are never
-  // removed.
+  // Removes entries up to and including index. Returns kCompacted if index < first_index. Returns
+  // kUnavailable if index is above last_index or above the snapshot's index, because entries
+  // without a snapshot are never removed.
   virtual Status Compact(LogIndex index) = 0;
   // Payload bytes of all entries in the log.
   virtual uint64_t SizeBytes() const = 0;

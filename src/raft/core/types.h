@@ -20,8 +20,8 @@ inline constexpr NodeId kNoNode = 0;
 inline constexpr uint64_t kBaseFeatureLevel = 1;
 
 // Maximum payload of an entry. Log, transport and snapshots accept every entry up to this size. The
-// limit for requests of clients is lower (raft/node/proposal.h), so that no part refuses an entry
-// that another part has accepted.
+// limit for requests of clients is lower (raft/node/proposal.h), so that no component refuses an
+// entry that another has accepted.
 inline constexpr uint64_t kEntryBytesMax = uint64_t{1280} << 20;
 
 // Immutable and shared: the log's tail, the send queues and the applier use the same bytes.
@@ -90,8 +90,8 @@ struct Membership {
   // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
   // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
-  // cluster_id, shard and generation identify the Raft group, and never change within it. A forced
-  // recovery (kiwi-ctl recover) starts a new Raft group with a higher generation. See
+  // cluster_id, shard and generation identify the Raft group, and never change within it. A
+  // disaster recovery (kiwi-ctl recover) starts a new Raft group with a higher generation. See
   // docs/decisions/080.
   uint64_t cluster_id = 0;
   uint32_t shard = 1;

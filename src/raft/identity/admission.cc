@@ -12,7 +12,7 @@
 
 namespace kiwi::identity {
 
-// --- Bootstrapping a Raft group ---
+// --- Bootstrapping a shard ---
 
 namespace {
 
@@ -94,7 +94,7 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   JoinToken record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
-  // A group's first generation is never compared with an earlier one, so it needs no real
+  // A shard's first generation is never compared with an earlier one, so it needs no real
   // timestamp. A random time in the past distinguishes it from the first generations of other
   // shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
@@ -137,7 +137,7 @@ Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record) {
               "restores a backup, or starts empty"};
 }
 
-// --- Entering a group ---
+// --- Joining a shard ---
 
 namespace {
 
@@ -211,7 +211,7 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
   // Admission discards the disk's data. Without an operator, that is safe only if the disk is
-  // uninitialized, or if the current generation of the group has removed it.
+  // uninitialized, or if the current generation of the shard has removed it.
   if (!node.uninitialized() &&
       (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is already initialized");
@@ -275,8 +275,8 @@ bool HasTaken(const NodeView& self, const JoinToken& token) {
 
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.fenced() || !CheckToken(self, *other.record).ok()) return nullptr;
-  // The donor, whose data seed the group, never takes the record from another node. The others got
-  // the record from the donor, so a donor that lacks it must be running on an older copy of its
+  // The donor, whose data seed the shard, never accepts the record from another node. The others
+  // got the record from the donor, so a donor that lacks it must be running on an older copy of its
   // disk.
   return FindReservation(*other.record, self)->node == other.record->donor ? nullptr
                                                                            : &*other.record;

@@ -1,6 +1,6 @@
-// Rules by which a node's disk (its data directory) becomes a member of a Raft group: by
-// bootstrapping the group together with other uninitialized nodes, or by joining it. Also decides
-// when a disk is fenced, that is, shut out because a recovery has replaced its group.
+// Rules by which a node's disk (its data directory) becomes a member of a shard: by bootstrapping
+// the shard together with other uninitialized nodes, or by joining it. The rules also decide when a
+// disk is fenced because a recovery has ended its generation.
 #pragma once
 
 #include <cstdint>
@@ -12,19 +12,20 @@
 
 namespace kiwi::identity {
 
-// --- Bootstrapping a Raft group ---
+// --- Bootstrapping a shard ---
 
-// Returns the JoinToken that bootstraps a new Raft group on `nodes`: the first shard of a new
-// cluster (`cluster_id` 0), or a further shard. All nodes must have answered and be uninitialized,
-// and `nodes` must cover their raft.initial-members. If one was started with --restore-from, the
-// group begins with its data. Returns kBusy if a node has not answered, and kInvalidArgument for
-// any other obstacle.
+// Returns the JoinToken that bootstraps a shard on `nodes`: the first shard of a new cluster if
+// `cluster_id` is 0, and otherwise a further shard of that cluster. All nodes must have answered
+// and be uninitialized, and `nodes` must include every node in their raft.initial-members. If one
+// was started with
+// --restore-from, the shard begins with its data. Returns kBusy if a node has not answered, and
+// kInvalidArgument for any other obstacle.
 Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluster_id,
                                 uint32_t shard, Entropy entropy);
 
 // Returns ok if the stored bootstrap `record` is still unused, and so may be delivered: all its
-// nodes answer, and still have the uninitialized disks that it names. Returns kBusy if a node is
-// silent, because that node may hold the cluster's data, and kInvalidArgument for any other
+// nodes answer, and still have the uninitialized disks that it names. Returns kBusy if a node does
+// not answer, because that node may hold the cluster's data, and kInvalidArgument for any other
 // obstacle.
 Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record);
 
@@ -35,7 +36,7 @@ void AssignRoles(uint64_t voters_max, JoinToken* record);
 // announce.
 Status CheckAddresses(const raft::Membership& membership);
 
-// --- Entering a group: on a node that is not a member ---
+// --- On a node that is not a member ---
 
 // Returns the nodes to survey: the configured peers or, without any, NodeView::caller, the member
 // that has recently contacted this node.
@@ -56,9 +57,9 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts);
 // --- On a leader ---
 
 // Returns the JoinToken for a node that asks to join. Before it replies, the leader must commit the
-// node's new member record, as a learner. `known` is the member at the node's address, or null.
-// `running` is true if that member's current disk is connected. Errors: kBusy if asking again may
-// help, and otherwise kInvalidArgument.
+// node's new member record, as a learner. `known` is the existing member at the node's address, or
+// null. `running` is true if that member's current disk is connected. Errors: kBusy if asking again
+// may help, and otherwise kInvalidArgument.
 Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         const NodeView& node, const raft::Member* known, bool running,
                         Entropy entropy);
@@ -69,13 +70,13 @@ Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leade
 
 // --- On any node ---
 
-// Returns kInvalidArgument unless the node may take the JoinToken, that is, give up its data to
-// join the JoinToken's group.
+// Returns kInvalidArgument unless the node may accept the token. Accepting it makes the node give
+// up its current data, unless it is the donor.
 Status CheckToken(const NodeView& self, const JoinToken& token);
-// Returns true if the node has taken this join token before.
+// Returns true if the node has already accepted this join token.
 bool HasTaken(const NodeView& self, const JoinToken& token);
-// Returns other.record, the JoinToken that bootstrapped the group of `other`, if it names this node
-// and this node should take it. Otherwise returns null.
+// Returns other.record, the JoinToken that bootstrapped the shard of `other`, if it names this node
+// and this node should accept it. Otherwise returns null.
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other);
 // Returns true if `successor` belongs to this node's shard, and has a newer generation than any
 // that the node knows.
@@ -83,7 +84,7 @@ bool IsFencedBy(const NodeView& self, const raft::Membership& successor);
 // Returns true if a Hello from `other` should set self.caller: this node is orphaned(), and `other`
 // is not.
 bool IsCaller(const NodeView& self, const NodeView& other);
-// Returns the newest generation of its group that the node knows of. Sets only cluster_id, shard
+// Returns the newest generation of its shard that the node knows of. Sets only cluster_id, shard
 // and generation.
 raft::Membership NewestKnown(const NodeView& node);
 

@@ -17,8 +17,8 @@
 
 namespace kiwi::identity {
 
-// Asks for the node's NodeView. Members send this, with their own view, to each member to which
-// they are not connected.
+// Asks for the node's NodeView. A member periodically sends this request, with its own view, to
+// each member to which it is not connected.
 struct Hello {
   std::optional<NodeView> from;
   bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
@@ -33,7 +33,7 @@ struct Ask {
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Makes the node join the group that `token` describes. The node replies once that is durable, and
+// Makes the node join the shard that `token` describes. The node replies once that is durable, and
 // then restarts.
 struct Adopt {
   JoinToken token;
@@ -41,12 +41,12 @@ struct Adopt {
   static auto Fields(auto& r) { return std::tie(r.token); }
 };
 
-// Tells a node that a recovery has replaced its Raft group by `successor`, so that it acknowledges
-// nothing more. The node replies once that is durable.
+// Tells a node that a recovery is ending its generation in favour of `successor`. The node stops
+// acknowledging writes, and replies once the fence is durable.
 struct Fence {
   raft::Membership successor;
-  // The Membership::generation that the operator has agreed to end, or 0. A node of a later one
-  // refuses.
+  // The Membership::generation that the operator has agreed to end, or 0. A node of a later
+  // generation refuses the request.
   uint64_t ended = 0;
 
   bool IsStaleFor(const NodeView& node) const {
@@ -58,7 +58,7 @@ struct Fence {
 
 // Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file,
 // and returns the file's name. A node has at most one staged file, in the format of a backup.
-// JoinToken::staged can make it the data of a new group.
+// JoinToken::staged names this file to make it the initial data of a new generation.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -130,8 +130,8 @@ class Nodes {
 // Sends `hello` to each address, and returns the answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
-// Sends CheckRestart. The error names the address. It is kBusy if the node is silent or restarting,
-// and otherwise kInvalidArgument.
+// Sends CheckRestart. The error names the address. It is kBusy if the node is unreachable or
+// restarting, and otherwise kInvalidArgument.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
 // Sends the bootstrap `record` to the nodes in record.reservations, at their addresses in
 // `surveyed`. Succeeds once the first of them has it, because the nodes also pass it to each other.

@@ -32,7 +32,7 @@ auto Rank(const NodeView& node) {
                     node.last_index, node.applied_index, node.disk == Disk::kIntact);
 }
 
-// Returns the newest membership of the group that any node knows.
+// Returns the newest membership of the shard that any node knows.
 Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
                                           const raft::Membership& group) {
   raft::Membership newest = group;
@@ -66,8 +66,8 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (initial_members.empty()) return Impossible("no node of the cluster answers" + why);
-  // If no node knows the old cluster id, a silent node could never be told that its group has
-  // ended, so all must answer.
+  // If no node knows the old cluster id, a node that does not answer now could never be fenced
+  // later, so all must answer.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -152,8 +152,8 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
       }
       all.push_back(std::move(node));
     }
-    // From now on, follow only the group that the first answers have named. If they name different
-    // groups, stop; PlanRecovery reports that.
+    // From now on, follow only the shard that the first answers have named. If they name different
+    // shards, stop; PlanRecovery reports that.
     const Result<raft::Membership> newest = NewestMembership(all, wanted);
     if (!newest.ok()) return all;
     wanted = *newest;
@@ -255,8 +255,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // Send Fence to the leader last, so that it has applied everything that the group has
-  // acknowledged.
+  // Fence the leader last, so that it has applied everything that the shard has acknowledged.
   std::vector<Surveyed> order = confirmed.initial_members;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });

@@ -1,6 +1,6 @@
-// Forced recovery: replaces a Raft group that cannot continue by a new one with a higher
-// Membership::generation. One node, the donor, supplies the data. This is the only procedure that
-// may lose acknowledged writes.
+// Disaster recovery: ends the generation of a shard that cannot continue, and starts a new one with
+// a higher Membership::generation. README.md has a worked example. One node, the donor, supplies
+// the data. This is the only procedure that may lose acknowledged writes.
 //
 // 1. Plan. The operator sees the losses, and consents.
 // 2. Fence every disk that answers, so that it acknowledges nothing more in the old generation.
@@ -30,9 +30,9 @@ enum class Source : uint8_t {
 };
 
 struct RecoveryRequest {
-  // The Raft group to recover, with the newest generation and members known from elsewhere, such as
-  // a backup or the directory of shards. If its cluster id is 0, all surveyed nodes must belong to
-  // one group.
+  // The shard to recover. Its generation and members are the newest that the caller knows from
+  // other sources, such as a backup or the directory of shards. If its cluster id is 0, all
+  // surveyed nodes must belong to one shard.
   raft::Membership group;
   Source source = Source::kSurvivors;
   raft::NodeId donor = raft::kNoNode;  // The operator's choice of the node whose data are kept.
@@ -43,29 +43,29 @@ struct RecoveryRequest {
 
 struct RecoveryPlan {
   // The newest Membership::generation that any node knows. If the donor's data are of an earlier
-  // one, all writes of this generation are lost.
+  // generation, all writes of the ended one are lost.
   uint64_t ended = 0;
-  // The JoinToken that bootstraps the new group, with the donor first in `reservations`. Absent
-  // members stay as learners, so that the group keeps contacting their addresses. It can then fence
+  // The JoinToken that starts the new generation, with the donor first in `reservations`. Absent
+  // members stay as learners, so that the shard keeps contacting their addresses. It can then fence
   // an old disk that returns there, or admit an uninitialized one.
   JoinToken record;
-  std::vector<Surveyed>
-      initial_members;  // The nodes that take part, in the order of record.reservations.
-  // Members that do not answer, or at whose address a node of another group answers. They may still
-  // be serving, and must be stopped. If no node knows the members, this lists the silent addresses,
-  // with id 0.
+  // The nodes that take part, in the order of record.reservations.
+  std::vector<Surveyed> initial_members;
+  // Members that do not answer, or at whose address a node of another cluster or shard answers.
+  // They may still be serving, and must be stopped. If no node knows the members, this lists the
+  // addresses that do not answer, with id 0.
   std::vector<raft::Member> absent;
   // With Source::kSurvivors: the sorted ids of members that may hold writes which the recovery
   // loses.
   std::vector<raft::NodeId> lost_with;
 };
 
-// Surveys the addresses, and then, repeatedly, all members and listed peers that the answering
-// nodes name. A node of another group counts as one that does not answer.
+// Surveys the addresses, and then every member and configured peer that the answers name, until no
+// new address turns up. A node of another cluster or shard counts as one that does not answer.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);
-// Returns true if the group needs no recovery: a majority of its newest generation is intact and
-// can elect a leader, and no member has diverged.
+// Returns true if the shard needs no recovery: a quorum of its newest generation is intact and can
+// elect a leader, and no member has diverged.
 bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group);
 // Plans a recovery from the nodes' answers (step 1 above). Returns kInvalidArgument if no node can
 // supply the data.

@@ -1,6 +1,6 @@
 // The types of the identity rules: the view that a node reports of itself, the join token that
-// gives disks their places in a group, and the states in which a node refuses clients. A group is
-// the Raft group of one shard.
+// makes disks members of a shard, and the states in which a node refuses clients. A shard is one
+// Raft group, called `group` in the code. Most clusters have only one.
 #pragma once
 
 #include <algorithm>
@@ -26,10 +26,10 @@ inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 // (--restore-from).
 inline constexpr std::string_view kClonePrefix = "clone-";
 
-// Returns 64 unpredictable bits at each call.
+// A source of randomness, which returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
-// A generation (Membership::generation) identifies one life of a Raft group, from a bootstrap or
+// A generation (Membership::generation) identifies one life of a shard, from a bootstrap or
 // recovery to the next recovery. It packs a time, a counter and random bits, and a later one
 // compares higher. The time orders generations that were begun independently. Operators see only
 // the counter.
@@ -38,8 +38,8 @@ inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// Returns a generation whose counter follows that of `after`. It compares higher than `after` even
-// if `time_s`, the Unix time in seconds, is too low.
+// Returns the successor of generation `after`, with the next counter value. It compares higher than
+// `after` even if `time_s`, the Unix time in seconds, is too low.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
@@ -57,8 +57,8 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// One node's place in a JoinToken: reserves the member id `node` for the node that has this address
-// and this disk id.
+// The part of a JoinToken that reserves the member id `node` for the node that has this address and
+// this disk id.
 struct Reservation {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
@@ -68,20 +68,20 @@ struct Reservation {
   bool operator==(const Reservation&) const = default;
 };
 
-// A one-time permission for the disks in `reservations` to become members of a Raft group; there is
-// no other way to join. A token that begins a generation is called a bootstrap record; a leader
-// issues all others. Taking a token gives the disk a new id, the one in `membership`, so no token
-// works twice.
+// A one-time permission for the disks in `reservations` to become members of a shard; there is no
+// other way to join. A token that begins a generation is called a bootstrap record; a leader issues
+// all others. Accepting a token gives the disk a new id, the one in `membership`, so no token works
+// twice.
 struct JoinToken {
   raft::Membership membership;
   std::vector<Reservation> reservations;
   // The member from which the others get the data. Without one, all begin empty.
   raft::NodeId donor = raft::kNoNode;
-  // The name of the donor's file with the group's data (NodeView::staged). If empty, the donor
+  // The name of the donor's file with the shard's data (NodeView::staged). If empty, the donor
   // keeps its log and its disk id.
   std::string staged;
-  uint64_t hash_seed = 0;  // Only for a group that begins empty.
-  // The first commands of the new group, in their logged form. They count as committed.
+  uint64_t hash_seed = 0;  // Only for a generation that begins empty.
+  // The first commands of the new generation, in their logged form. They count as committed.
   std::vector<std::vector<std::string>> commands;
   raft::LogIndex donor_index = 0;  // Minimum last index of a donor that keeps its log.
 
@@ -98,12 +98,12 @@ struct JoinToken {
 
 enum class Disk : uint8_t {
   kUninitialized,  // has never been a member
-  kEmpty,          // a member that waits for its group's data, perhaps after damage
+  kEmpty,          // a member that waits for its shard's data, perhaps after damage
   kIntact,         // has a checkpoint and a log
   kDamaged,        // cannot be opened
 };
 
-// The options that decide how a node bootstraps or joins a group.
+// The options that decide how a node bootstraps or joins a shard.
 struct Peers {
   std::vector<Address> listed;  // The other nodes that an uninitialized node asks.
   Address listed_as;            // This node's own entry in that list, if it has one.
@@ -125,29 +125,29 @@ struct NodeView {
   raft::Member self;  // An uninitialized node gives its configured id.
   Peers peers;
   Disk disk = Disk::kUninitialized;
-  raft::Membership
-      membership;  // Cluster id 0 if the node is uninitialized, or too damaged to know.
-  // The newest generation that a recovery has announced in place of this disk's (see Fence), or 0.
+  // The cluster id is 0 if the node is uninitialized, or too damaged to know its cluster.
+  raft::Membership membership;
+  // The newest generation that has fenced this disk (see Fence), or 0.
   uint64_t fenced_by = 0;
-  bool removed = false;      // The group has removed this member, or has replaced its disk.
+  bool removed = false;      // The shard has removed this member, or has replaced its disk.
   bool maybe_short = false;  // The log may lack entries that the node has acknowledged.
   bool diverged = false;     // The node keeps committed entries that its leader lacks.
-  bool distrusted = false;   // The applied state differs from the group's; the log is intact.
+  bool distrusted = false;   // The applied state differs from the shard's; the log is intact.
   raft::NodeId leader = raft::kNoNode;
   raft::Term last_term = 0;
   // The log's last index. If the disk is not intact: the index of a remaining checkpoint, or 0.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
-  // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have
-  // equal names.
+  // The name of a file, in backup format, that can seed a new generation (StageOwn). Files with
+  // equal contents have equal names.
   std::string staged;
-  // The JoinToken that bootstrapped the group, until the group has committed an entry. The initial
-  // members get it from each other through this field. Includes the commands only for
-  // Hello::whole_record.
+  // The JoinToken that started this generation, kept until the generation has committed an entry.
+  // The initial members get it from each other through this field. It includes the commands only if
+  // Hello::whole_record is set.
   std::optional<JoinToken> record;
   std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
   std::string damage;             // The error of a damaged disk.
-  std::string shard;              // An encoded shards::ShardView, or nothing.
+  std::string shard;              // An encoded shards::ShardView, or empty.
   // The shard that lists this uninitialized node as a member, according to a recent call from
   // another shard. 0: none.
   uint32_t called_as = 0;
@@ -158,8 +158,8 @@ struct NodeView {
 
   bool uninitialized() const { return disk == Disk::kUninitialized; }
   bool fenced() const { return fenced_by != 0 || removed; }
-  // Returns true if the node has lost track of its group: it knows no cluster, was removed, or a
-  // recovery has replaced the group.
+  // Returns true if the node has lost track of its shard: it knows no cluster, was removed, or a
+  // recovery has ended its generation.
   bool orphaned() const { return membership.cluster_id == 0 || fenced(); }
   bool Valid() const;
   static auto Fields(auto& v) {
@@ -171,7 +171,7 @@ struct NodeView {
   bool operator==(const NodeView&) const = default;
 };
 
-// Returns true if both are generations of one shard of one cluster.
+// Returns true if both belong to the same shard of the same cluster, in any generation.
 inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
   return a.cluster_id != 0 && a.cluster_id == b.cluster_id && a.shard == b.shard;
 }
@@ -193,15 +193,15 @@ struct Surveyed {
 enum class State : uint8_t {
   kServing,
   kWaiting,        // The node lacks something that may arrive by itself.
-  kUninitialized,  // The node belongs to no group.
-  kNeedsRecovery,  // The node or its group lacks acknowledged writes.
-  kFenced,         // The node was removed, or a recovery has replaced its group.
+  kUninitialized,  // The node belongs to no cluster.
+  kNeedsRecovery,  // The node or its shard lacks acknowledged writes.
+  kFenced,         // The node was removed, or a recovery has ended its generation.
 };
 
 std::string_view NameOf(State state);
 
-// The kiwi-ctl subcommand that gets a node out of its state. An enum, so that the simulator can act
-// on the advice.
+// The kiwi-ctl subcommand that gets a node out of its state. It is an enum so that the simulator
+// can act on the advice.
 enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
 
 struct Condition {
@@ -216,8 +216,8 @@ struct Condition {
   bool operator==(const Condition&) const = default;
 };
 
-// Returns whether a node that is initialized can serve, and why not. For an uninitialized node, use
-// NextStep.
+// Returns the state of an initialized node, with the reason if it cannot serve. For an
+// uninitialized node, use NextStep.
 Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -3,9 +3,10 @@
 // the applier and healthy followers never read the disk. This class encrypts entries before any
 // engine sees them, and keeps them unencrypted in memory (entry_cipher.h).
 //
-// Threads: as for Storage. Sync() may run concurrently with one mutation, and covers every write
-// that returned before the call. Reads of recent entries, and all other const methods, take one
-// short mutex. Reads of older entries use the disk, and truncation and compaction wait for them.
+// Threads: the rules of Storage (raft/core/storage.h) apply. Sync() may run concurrently with one
+// mutation, and covers every write that returned before the call. Reads of recent entries, and all
+// other const methods, take one short mutex. Reads of older entries use the disk, and truncation
+// and compaction wait for them.
 #pragma once
 
 #include <cstdint>
@@ -88,7 +89,7 @@ class DurableLog : public Storage {
   }
 
  private:
-  // --- The engine's part ---
+  // --- Implemented by each engine ---
   // The non-const methods below run one at a time. Those that remove entries never run concurrently
   // with ReadStored.
 

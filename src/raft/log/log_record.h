@@ -1,18 +1,15 @@
 // Encoding of the log's records: keys, values and checksums. Format (docs/formats.md):
 //
-//   key                     value
-//   'e' + index, 8 bytes    version u8, type u8, term u64, checksum u64; then the payload as it is
-//       big-endian
-//   'b'  base               version u8, checksum u64; then the value, encoded by base/fields.h
-//   'c'  membership             "
-//   'd'  state directory        "
-//   'h'  hard state             "
-//   'i'  disk id                "
-//   's'  snapshot meta          "
+//   key               value
+//   'e' + index u64   version u8, type u8, term u64, checksum u64; then the entry's payload
+//   one letter        version u8, checksum u64; then the record, encoded by base/fields.h
 //
-// Integers of fixed size are little-endian, except in keys. A checksum covers the rest of its
-// record and the record's purpose (index or key), so that no record is mistaken for another.
-// Decoders return kCorruption, or kSerialization for another version, and name the record.
+// The one-letter keys are 'b' (base), 'c' (membership), 'd' (state directory), 'h' (hard state),
+// 'i' (disk id) and 's' (snapshot meta).
+//
+// Integers of fixed size are little-endian, except for the big-endian index in a key. A checksum
+// covers the key as well as the value, so that no record is mistaken for another. Decoders return
+// kCorruption, or kSerialization for another version, and name the record.
 #pragma once
 
 #include <array>
@@ -98,7 +95,8 @@ Status DecodeRecord(std::string_view key, std::string_view value, Record* record
   return {};
 }
 
-// Calls put(key, record) for each record that the batch changes. Entries are not records.
+// Calls put(key, record) for each record that the batch changes. The batch's entries are not
+// included.
 void ForEachRecord(const LogBatch& batch, auto put) {
   if (batch.snapshot != nullptr) {
     put(kBaseKey, LogBase{batch.snapshot->index, batch.snapshot->term});

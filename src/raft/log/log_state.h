@@ -33,11 +33,11 @@ class LogState {
     LogIndex truncate_from = 0;  // entries from here to the old last one are replaced; 0: none
   };
 
-  // Checks whether the batch may be applied. Errors as for Storage::Write.
+  // Checks whether the batch may be applied, and fails with the errors of Storage::Write.
   Result<Plan> Check(const LogBatch& batch) const;
   void Apply(const LogBatch& batch, const Plan& plan);
 
-  // Errors as for Storage::CreateSnapshot and Storage::Compact.
+  // Validate the arguments of Storage::CreateSnapshot and Storage::Compact, with their errors.
   Status CheckCreateSnapshot(const SnapshotMeta& meta) const;
   Status CheckCompact(LogIndex index) const;
   void SetSnapshot(const SnapshotMeta& meta) { snapshot_ = meta; }
@@ -48,8 +48,7 @@ class LogState {
   Status CheckRead(LogIndex lo, LogIndex hi, uint64_t max_bytes, LogIndex* end) const;
   Result<Term> TermAt(LogIndex index) const;
 
-  // Returns the index of the oldest cached entry. If the log has entries, cached_first() <=
-  // last_index().
+  // Returns the index of the oldest cached entry. That is last_index() + 1 if none is cached.
   LogIndex cached_first() const { return last_index_ + 1 - cache_.size(); }
   const Entry& cached(LogIndex index) const { return cache_[index - cached_first()]; }
   // Payload bytes of the entries in [lo, end) that are not in memory. All of them must be in the
@@ -71,7 +70,8 @@ class LogState {
   uint64_t disk_id() const { return disk_id_; }
   InitialState initial() const { return {hard_state_, membership_, state_dir_, disk_id_}; }
 
-  // For recovery only.
+  // The methods below are for recovery only.
+  //
   // While `unsealer` is set, AppendStored decrypts with it.
   void SetUnsealer(EntryUnsealer* unsealer) { unsealer_ = unsealer; }
   void Restore(LogIndex base_index, Term base_term);

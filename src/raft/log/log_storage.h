@@ -22,9 +22,9 @@ struct LogStorageOptions {
 
 class LogStorage final : public DurableLog {
  public:
-  // Opens the log, and checks every entry: checksums, contiguity, terms, and that all entries exist
-  // which the hard state or the snapshot requires. kCorruption names the index or the key. The
-  // backend must hold nothing else, and must outlive the log.
+  // Opens the log, and checks every entry: checksums, contiguity, terms, and that no entry is
+  // missing that the hard state or the snapshot requires. kCorruption names the index or the key.
+  // The backend must hold nothing else, and must outlive the log.
   static Result<std::unique_ptr<LogStorage>> Open(storage::Backend* backend,
                                                   const LogStorageOptions& options = {});
   // Opens and checks the log like the other overload, but takes ownership of the backend.

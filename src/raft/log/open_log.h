@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 
 struct OpenLogOptions {
-  // `name` is the engine: segments, or a storage backend.
+  // backend.name selects the engine: "segments", or the name of a storage backend.
   storage::BackendOptions backend;
   uint64_t cache_bytes = uint64_t{16} << 20;    // payload bytes of the newest entries in memory
   uint64_t segment_bytes = uint64_t{16} << 20;  // size of a file of the engine `segments`
@@ -21,8 +21,9 @@ struct OpenLogOptions {
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
-// Creates the folder if it is missing. kConfig: there is no such engine, or the folder holds a log
-// of another one. Other errors as for SegmentLog::Open and storage::OpenBackend.
+// Creates the folder if it is missing. Returns kConfig if there is no such engine, or if the folder
+// holds the log of another engine. Other errors come from SegmentLog::Open and
+// storage::OpenBackend.
 Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options);
 
 }  // namespace kiwi::raft

@@ -47,7 +47,7 @@ std::string EncodeSegmentHeader(const SegmentHeader& header);
 Result<SegmentHeader> DecodeSegmentHeader(std::string_view bytes);
 
 struct Segment {
-  std::string name;  // of the file
+  std::string name;  // file name
   std::shared_ptr<storage::BlockFile> file;
   SegmentHeader header;
 };

@@ -243,7 +243,7 @@ Status SegmentLog::BeginSegment(uint64_t frame_bytes, uint8_t unsynced) {
   writer_ = next;
   if (old->synced()) return {};
   full_.push_back(old);
-  pool_.SyncSoon(old);  // In the background, so that no writer waits for it.
+  pool_.SyncSoon(old);  // In the background, so that no write waits for it.
   return {};
 }
 

@@ -47,8 +47,9 @@ struct SegmentLogOptions {
 
 class SegmentLog final : public DurableLog {
  public:
-  // Reads and checks everything, like LogStorage::Open. kBusy: another process uses the folder.
-  // kCorruption names the file and the offset, and nothing was changed.
+  // Reads and checks everything, like LogStorage::Open. Returns kBusy if another process uses the
+  // folder. On damage, returns kCorruption with the file and offset, and leaves the folder
+  // unchanged.
   static Result<std::unique_ptr<SegmentLog>> Open(const SegmentLogOptions& options);
   ~SegmentLog() override;
 
@@ -119,7 +120,7 @@ class SegmentLog final : public DurableLog {
   template <typename Record>
   void AddRecord(std::string_view key, const Record& record);
   std::shared_ptr<storage::SectorWriter> writer() const;
-  // Returns the oldest segments to the pool once none of their entries is in the log.
+  // Gives the oldest segments back to the pool once none of their entries is in the log.
   void FreeSegments();
 
   const SegmentLogOptions options_;

@@ -14,8 +14,7 @@
 namespace kiwi::raft {
 namespace {
 
-// If Take is called at shorter intervals than this, new files are not zeroed, because there is no
-// time for it.
+// If Take is called more often than once in this interval, there is no time to zero new files.
 constexpr int64_t kQuickNs = 2'000'000'000;
 
 Status EmptyFirstBlock(storage::BlockFile* file) {

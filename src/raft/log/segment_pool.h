@@ -41,7 +41,7 @@ class SegmentPool {
   // `last_number`.
   void Stop();
   void Start(std::vector<SegmentFile> free, uint64_t last_number);
-  // Returns a file of at least this size, which is free or new.
+  // Returns a file of at least this size: a free one if possible, and otherwise a new one.
   Result<SegmentFile> Take(uint64_t bytes);
   // Creates a file of at least this size, and leaves the free ones alone.
   Result<SegmentFile> TakeNew(uint64_t bytes);
@@ -87,9 +87,9 @@ class SegmentPool {
   bool ending_ KIWI_GUARDED_BY(mu_) = false;
   int64_t taken_ns_ KIWI_GUARDED_BY(mu_) = 0;  // time of the last Take
   bool grows_quickly_ KIWI_GUARDED_BY(mu_) = false;
-  bool in_slow_io_ KIWI_GUARDED_BY(mu_) =
-      false;  // The background thread is zeroing a new file, or syncing a full segment.
-  Status failure_ KIWI_GUARDED_BY(mu_);  // of the last attempt to create a file
+  // True while the background thread is zeroing a new file, or syncing a full segment.
+  bool in_slow_io_ KIWI_GUARDED_BY(mu_) = false;
+  Status failure_ KIWI_GUARDED_BY(mu_);  // result of the last attempt to create a file
   std::thread thread_;
 };
 

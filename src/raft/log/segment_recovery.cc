@@ -1,5 +1,18 @@
-// Recovery of a SegmentLog: finds the chain of segments in the folder, replays it, and rewrites the
-// part that may not be durable.
+// Recovery of a SegmentLog, at startup and after a disk error. It has three steps.
+//
+// FindSegments reads the header of every file. Files are recycled, so their names say nothing about
+// their order. Each header names its predecessor, and the chain is followed back from the newest
+// one.
+//
+// Replay applies the frames of the chain, oldest first. Where a segment's frames end early, it must
+// tell a crash from damage: a crash may drop writes that were never synced, but a loss of synced
+// writes must be reported. Each frame records what was durable when it was written. So the gap is
+// damage if any later frame proves that the missing data were durable. Otherwise the log ends
+// there.
+//
+// Rewrite copies the segments that are not proven durable, always including the newest, into a new
+// file. It syncs the frames before it writes the header, so a crash during the copy leaves the old
+// chain in effect. Afterwards the whole log is durable, and no write ever follows a torn one.
 
 #include "raft/log/segment_recovery.h"
 
@@ -248,8 +261,8 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
     bool belongs = number == wanted;
     if (number < wanted) {
       // The chain's predecessor is missing. Either it was compacted, and the chain is complete, or
-      // a power failure took it before any sync. In that case, drop the unsynced chain and begin a
-      // new one with this segment.
+      // it was lost in a power failure before any sync. In the second case, drop the unsynced chain
+      // and begin a new one with this segment.
       KIWI_ASSIGN_OR_RETURN(belongs, found.DropUnsyncedFrom(0));
     }
     if (belongs) {

@@ -1,4 +1,5 @@
-// Replays a log's segments at a start. segment_recovery.cc also has SegmentLog's recovery.
+// Replays a log's segments at startup. segment_recovery.cc also implements the recovery methods of
+// SegmentLog.
 #pragma once
 
 #include <cstdint>
@@ -19,8 +20,8 @@ class SegmentReplay {
 
   // Replays one segment. `end` is its end position according to the next segment's header, or
   // nullopt for the newest one, whose last write may be torn. Returns kCorruption with file and
-  // offset. If ended_early() is then true, a power failure may have taken an unsynced end, which is
-  // not damage unless a later segment proves that it was durable.
+  // offset. If ended_early() is then true, the segment may have lost its unsynced end in a power
+  // failure. That counts as damage only if a later segment proves that the end was durable.
   Status Add(const SegmentRef& segment, std::optional<uint64_t> end);
   // Drops compacted entries, and checks that nothing is missing. Call after the last Add.
   Status Finish();

@@ -119,8 +119,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   if (entry.index < next) return true;  // Covered by a snapshot.
   const bool was_allowed = may_apply();
   if (entry.index > tracker_.seen()) Track(entry);
-  // Use the verdict from before Track, so that a membership change that removes this node still
-  // counts as applied.
+  // For a membership change, use the result of may_apply() from before Track, so that a membership
+  // change that removes this node still counts as applied.
   const bool allowed = entry.type == EntryType::kConfChange ? was_allowed : may_apply();
   if (!allowed || entry.index != next) [[unlikely]] {
     AbandonProposals(committed);
@@ -244,7 +244,8 @@ void ApplyScheduler::Reread() {
   Result<std::vector<Entry>> entries =
       parts_.log->Entries(parts_.applied->index() + 1, tracker_.seen() + 1, kRereadBytes);
   if (!entries.ok()) {
-    // kCompacted is no failure: a snapshot has replaced the entries, and is about to be installed.
+    // kCompacted is not a failure: a snapshot has replaced the entries, and is about to be
+    // installed.
     if (entries.status().code() != StatusCode::kCompacted)
       parts_.driver->SetStorageStatus(entries.status());
     return;

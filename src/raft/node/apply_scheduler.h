@@ -3,8 +3,8 @@
 // The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that
 // must not block applies only fast entries and leaves the others to a worker.
 //
-// While the PoisonTracker forbids applying, the scheduler skips commands. Once applying is allowed
-// again, it rereads them from the log.
+// While the PoisonTracker forbids applying, the scheduler passes over committed entries without
+// executing their commands. Once applying is allowed again, it rereads those entries from the log.
 #pragma once
 
 #include <atomic>
@@ -70,7 +70,7 @@ class ApplyScheduler {
 
  private:
   void ApplyFor(int64_t budget_ns, MayBlock may_block) KIWI_EXCLUDES(mu_);
-  // These four return false if the calling thread would have to block.
+  // The next four methods return false if the calling thread would have to block.
   bool Prepare(MayBlock may_block) KIWI_REQUIRES(mu_);
   bool ApplyOne(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool ApplyCommands(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);

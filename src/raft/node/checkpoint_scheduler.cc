@@ -47,7 +47,7 @@ double CheckpointPacer::headroom() const {
 
 namespace {
 
-// After a failed checkpoint, the next one waits this many times its duration.
+// The pause after a failed checkpoint is this many times the duration of that checkpoint.
 constexpr int64_t kBackoffFactor = 10;
 // The log's size limit is at least this many times the growth that makes a checkpoint due, whatever
 // log_max_bytes says.
@@ -116,8 +116,8 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
   // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied
   // since the last one.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
-  // While the log has room, wait until a large value has arrived whole, or two checkpoints would
-  // write its first part.
+  // Unless the log is half full, wait until a large value has arrived completely. Otherwise its
+  // first pieces would be written by two checkpoints.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&
          retry_ns_ == 0;  // After a failure, RetryFailed decides.

@@ -108,13 +108,14 @@ class CheckpointScheduler {
 
   // --- For any thread ---
   void SetPolicy(const CheckpointPolicy& policy) KIWI_EXCLUDES(mu_);
-  // Makes a checkpoint due. Returns the number of the first checkpoint that begins after this call.
+  // Makes a checkpoint due. Returns the sequence number, for Await, of the first checkpoint that
+  // begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
   // Requests another checkpoint if the last one failed and its backoff has passed. Call
   // periodically: a full log takes no writes, so no entry would trigger the retry.
   void RetryFailed() KIWI_EXCLUDES(mu_);
-  // Returns the result of checkpoint `number`, or nullopt after a brief wait. Returns kAborted
-  // after Stop, or if `given_up` is set.
+  // Waits briefly for checkpoint `number`. Returns its result, or nullopt if it is not done yet.
+  // Returns kAborted after Stop, or if `given_up` is set.
   std::optional<Status> Await(uint64_t number, const std::atomic<bool>& given_up)
       KIWI_EXCLUDES(mu_);
   Stats stats() const KIWI_EXCLUDES(mu_);

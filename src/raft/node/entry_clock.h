@@ -9,7 +9,7 @@
 //
 // Wall clocks may be wrong, and may be corrected. So each entry also holds the offset between its
 // timestamp and the leader's wall clock. Setting a wall clock changes only this offset: relative
-// TTLs run on unaffected, and absolute times follow the corrected clock.
+// TTLs are unaffected, and absolute times follow the corrected clock.
 //
 // Timestamp and offset are replicated state, like the keys: they depend only on the log, and each
 // checkpoint contains them. See docs/decisions/013.

@@ -39,7 +39,7 @@ struct EntryTime {
   friend bool operator==(const EntryTime&, const EntryTime&) = default;
 };
 
-// Identifies a request of the entry for which the client has enabled tracing (base/trace.h).
+// Identifies a request in the entry whose client has enabled tracing (base/trace.h).
 struct EntryTrace {
   uint64_t node = 0;  // the client's node
   std::string_view id;

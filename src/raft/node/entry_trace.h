@@ -1,5 +1,5 @@
-// Log lines and spans (base/trace.h) for the traced requests in log entries. Each
-// node has one span per sampled request, from the append of the entry to the end of its apply:
+// Log lines and spans (base/trace.h) for the traced requests in log entries. Each node has one span
+// per sampled request, from the append of the entry to the end of its apply:
 //
 //   the request, on the client's node
 //   └─ raft lead, on the leader
@@ -20,10 +20,10 @@
 
 namespace kiwi::raft {
 
-// Logs `what` happened to the entry, once for each of its traced requests.
+// Logs the event `what` for the entry, once for each of its traced requests.
 void LogTraced(const Entry& entry, std::string_view what);
-// Write trace lines around an entry's apply. The client's node logs only the start, because it may
-// send the reply before the end. The other nodes log only the end.
+// These two write the trace lines before and after an entry is applied. The client's node logs only
+// the start, because it may send the reply before the end. The other nodes log only the end.
 void LogApplying(const Envelope& envelope, LogIndex index, NodeId self);
 void LogApplied(const Envelope& envelope, LogIndex index, NodeId self);
 

@@ -10,8 +10,8 @@ namespace {
 // Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs
 // smaller ones itself.
 constexpr uint64_t kLongRead = 2 << 20;
-// Limit of queued reads. Each follower and the applier need at most one. A caller retries if the
-// queue is full.
+// Maximum number of queued reads. Each follower and the applier need at most one. A caller retries
+// if the queue is full.
 constexpr size_t kWantedMax = 16;
 
 // Turns the log's own kBusy into kIo. The core would take kBusy as a promise that OnEntriesFetched

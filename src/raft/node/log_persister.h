@@ -154,7 +154,7 @@ class LogPersister {
   // write.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
-  std::atomic<bool> repair_waits_{false};  // Makes other owners release the log for RepairLog.
+  std::atomic<bool> repair_waits_{false};  // Makes the owner release the log for RepairLog.
 
   std::atomic<LogIndex> archived_{0};
 

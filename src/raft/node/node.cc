@@ -79,8 +79,8 @@ Status Node::Start() {
 }
 
 // On a sole voter, waits until the node leads and has applied its log. Returns early if there are
-// other voters, or if the node needs an operator. On a full disk, returns once reads can be served;
-// the node leads when there is space again.
+// other voters, or if the node needs an operator. On a full disk, returns as soon as reads can be
+// served; the node leads when there is space again.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {

@@ -10,8 +10,8 @@
 //   PoisonResolver    gets the cluster past a record that no node can apply
 //   Handover          passes the leadership on
 //
-// The tick thread and the transport's thread never wait for the disk, so a stalled disk delays no
-// heartbeats.
+// The tick thread and the transport's thread never wait for a write or a sync, so a stalled disk
+// delays no heartbeats.
 #pragma once
 
 #include <atomic>

@@ -22,8 +22,8 @@ enum class ReadMode : uint8_t { kLease, kReadIndex };
 // When checkpoints are written, and how fast. Changed at run time by
 // CheckpointScheduler::SetPolicy.
 struct CheckpointPolicy {
-  // A checkpoint is due once the log has grown by this many bytes and by this share of the state's
-  // size.
+  // A checkpoint is due once the log has grown by both growth_bytes and growth_percent of the
+  // state's size.
   uint64_t growth_bytes = 48ULL << 20;
   uint64_t growth_percent = 100;
   uint64_t entries = 0;  // Also due after this many entries; 0: never.

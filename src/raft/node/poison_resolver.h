@@ -1,6 +1,6 @@
 // Gets this node past a poison record, at which it has stopped applying (poison_tracker.h).
-// Exchanges reports with the other members, and acts on them: a leader logs a skip entry or hands
-// over, and a follower asks for a snapshot.
+// Exchanges reports with the other members, and acts on them: a leader logs a skip entry or
+// transfers the leadership, and a follower asks for a snapshot.
 #pragma once
 
 #include <atomic>

@@ -33,7 +33,7 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
 }
 
 // Returns why this member's report prevents skipping the record, or "" if it does not. `report` is
-// null for a silent member.
+// null if the member has not reported.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
   if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";

@@ -34,8 +34,8 @@
 
 namespace kiwi::raft {
 
-// The data on crashes and hangs in apply that one run (process lifetime) of a node stores for the
-// next.
+// Records where the applier has crashed or hung. Each run of a node (one lifetime of its process)
+// stores a mark for the next run.
 struct ApplyMark {
   RecordPosition position;  // The record in which the run has failed.
   Term term = 0;            // The term of its entry.
@@ -74,7 +74,7 @@ struct Hold {
   bool disk_left = false;  // A member may have been removed or replaced since the record.
 };
 
-// A node's state regarding a poison record. A stopped node sends it to all members, which answer
+// A node's state regarding a poison record. A node on hold sends it to all members, which answer
 // with their own.
 struct PoisonReport {
   uint64_t disk_id = 0;
@@ -100,12 +100,12 @@ struct PoisonVerdict {
   std::string obstacle;       // Why only an operator may skip the record; empty if the leader may.
 };
 
-// Decides from the members' reports whether the record at which node `self` has stopped may be
+// Decides from the members' reports whether the record at which node `self` is stuck may be
 // skipped. `reports` must include the report of `self`. Only a leader that has applied or skipped
 // its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
-// Returns true if a stopped follower, which has seen the log up to `seen`, can continue only from
+// Returns true if a follower on hold, which has seen the log up to `seen`, can continue only from
 // its leader's snapshot.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 
@@ -127,8 +127,8 @@ class PoisonTracker {
   // skip the record that the entry names. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // Report whether the log has all entries that this node ever applied. If it may not, an earlier
-  // run may have finished any record, so a failure never sets ApplyMark::proof.
+  // These two report whether the log has all entries that this node ever applied. If it may not, an
+  // earlier run may have finished any record, so a failure never sets ApplyMark::proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
   // Stops applying permanently, because this node was removed. The cluster skips poison records

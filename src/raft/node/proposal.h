@@ -26,8 +26,8 @@ inline constexpr size_t kProposalBytesMax = kEntryBytesMax - kProposalOverhead -
 inline constexpr size_t kRecordBytesMax = size_t{1} << 30;
 static_assert(kRecordBytesMax + (size_t{64} << 20) <= kProposalBytesMax);
 
-// Each error but kUnknown proves that the proposal never takes effect. The numbers are sent between
-// nodes.
+// Every error except kUnknown proves that the proposal will never take effect. The numeric values
+// are sent between nodes.
 enum class ProposalError : uint8_t {
   kNotLeader,  // No leader has taken the proposal.
   kStorage,    // The log cannot be written: a disk is full or failing.
@@ -101,8 +101,8 @@ struct SequencedProposal {
 // pieces of one.
 class ProposalQueue {
  public:
-  using Weights =
-      std::array<int, scheduler::kPriorityCount>;  // The critical priority has no weight.
+  // One weight per priority. That of the critical priority is ignored.
+  using Weights = std::array<int, scheduler::kPriorityCount>;
   void SetScheduling(bool weighted, const Weights& weights) KIWI_EXCLUDES(mu_);
   // Returns false if the queue is closed and has not taken the proposal.
   [[nodiscard]] bool Push(Proposal* proposal) KIWI_EXCLUDES(mu_);
@@ -113,7 +113,7 @@ class ProposalQueue {
   // proposals out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
-  // Take's report on throttled proposals: those of a lower priority than some client has used in
+  // The result of Take. A proposal counts as throttled if some client has used a higher priority in
   // the last second.
   struct Taken {
     size_t lower_bytes = 0;    // bytes of the throttled proposals taken

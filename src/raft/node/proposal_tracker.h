@@ -56,7 +56,7 @@ class ProposalTracker {
   // --- As a leader or former leader ---
 
   enum class Verdict : uint8_t { kAccept, kDuplicate, kNotLeader };
-  // Judges a proposal that another node has forwarded for `term`.
+  // Decides whether to accept a proposal that another node has forwarded for `term`.
   Verdict OnReceived(const Origin& origin, Term term);
   // Returns false for a proposal that was forwarded for an earlier term. The leader must then
   // refuse it.

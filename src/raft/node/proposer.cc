@@ -125,7 +125,7 @@ bool Proposer::PrepareToForward() {
     tracker_.OnResent(open);
   }
   if (tracker_.forwarded_bytes() <= options_.forward_window_bytes) return true;
-  leaderless_since_ns_.reset();  // The queue now waits for room, not for a leader.
+  leaderless_since_ns_.reset();  // The queue waits for the window, not for a leader.
   blocked_ = true;
   return false;
 }

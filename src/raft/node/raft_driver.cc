@@ -96,7 +96,7 @@ PendingActions RaftDriver::ProcessReady() {
   NoteLogState();
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
-    if (peers_ != nullptr) CatchUpTicks();  // Judge the lease by the current time.
+    if (peers_ != nullptr) CatchUpTicks();  // Check the lease against the current time.
     parts_.reads->Ask(*core_);
     while (core_->HasReady()) TakeReady();
   }

@@ -2,7 +2,8 @@
 // Ready: messages to the peers, writes to the log's owner, committed entries to the applier, and
 // answers to waiting reads.
 //
-// The lock is never held during I/O or apply, so a stalled disk delays no heartbeats.
+// The lock is never held while the log is written or synced, or while entries are applied, so a
+// stalled disk delays no heartbeats. LogFetcher moves long reads to another thread.
 #pragma once
 
 #include <atomic>
@@ -176,7 +177,7 @@ class RaftDriver {
   Membership membership_ KIWI_GUARDED_BY(mu_);
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
-  // the snapshot's data during OfferSnapshot
+  // The snapshot's data, set only during OfferSnapshot.
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // The value that NoteLogState last saw.

@@ -71,7 +71,8 @@ class ReadQueue {
   // at `now_ns`.
   void ConfirmNew(LogIndex index, int64_t now_ns);
   void TakeReady(LogIndex applied, std::vector<Ready>* out);
-  // Returns a time such that all writes acknowledged before it are applied on this node, or kNever.
+  // Returns the time up to which all acknowledged writes are known to be applied on this node, or
+  // kNever.
   int64_t fresh_ns() const { return fresh_ns_; }
   // Takes the reads that arrived before `since_ns`, and either have no confirmed index yet or are
   // not patient().
@@ -150,7 +151,7 @@ class ReadIndexTracker {
   void Refresh() { queue_.Refresh(); }
   bool WantsToAsk() const { return queue_.WantsToAsk(); }
   // Asks the core for the index that new reads must see. The core must have received all due ticks,
-  // which time its lease.
+  // because it measures its lease in ticks.
   void Ask(Core& core);
   void OnAnswers(const Ready& ready);
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.

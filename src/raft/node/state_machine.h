@@ -54,7 +54,6 @@ class SnapshotStage {
   // kSerialization if this release does not know the format. After other errors the stage cannot be
   // used.
   virtual Status Write(std::string_view chunk) = 0;
-  // Returns the position of the next chunk.
   virtual uint64_t position() const = 0;
   // Returns the id of the incoming stream, or 0 before the first chunk.
   virtual uint64_t id() const = 0;
@@ -124,7 +123,7 @@ class StateMachine {
   }
 
   // Reserves memory for a forwarded proposal's growth(), or returns false. The caller releases it
-  // when the proposal ends. Both are thread-safe, and must not block.
+  // when the proposal ends. Both methods are thread-safe, and must not block.
   virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
   virtual void ReleaseMemory(uint64_t /*bytes*/) {}
 
@@ -140,8 +139,9 @@ class StateMachine {
   // Makes RunCheckpoint return kAborted soon, for a shutdown. Thread-safe.
   virtual void CancelCheckpoint() {}
 
-  // --- Poison records. Optional, and serialised with Apply. Without these methods, a poison record
-  // stops the node at every start. ---
+  // --- Poison records ---
+  // These methods are optional, and serialised with Apply. Without them, a poison record stops the
+  // node at every start.
 
   // Stores rule.idle durably, and keeps `rule` to store rule.Failure() if Apply crashes or hangs.
   // After an error the node applies nothing, and retries this call.
@@ -151,8 +151,9 @@ class StateMachine {
   // Makes Apply skip a record of a later entry.
   virtual void SkipPoison(RecordPosition /*position*/) {}
 
-  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them.
-  // ---
+  // --- Snapshots ---
+  // These methods are optional, but without them a node cannot catch up once the entries that it
+  // needs are compacted.
 
   // Opens the last durable checkpoint for reading in chunks of at most `chunk_bytes`, or returns
   // kUnavailable if there is none. Thread-safe. The state machine must outlive the reader.

@@ -690,7 +690,7 @@ namespace {
 // clock may jump.
 constexpr int64_t kWaitMaxMs = 100;
 // Limit for one peer's queued messages: window_chunks chunks, as many again that were in flight
-// when a damaged chunk made the peer go back, and a few Begins and acks.
+// when a damaged chunk made the peer resend, and a few Begins and acks.
 constexpr size_t kInboxWindows = 2;
 constexpr size_t kInboxSpare = 16;
 constexpr size_t kInboxSpareBytes = 64 << 10;

@@ -52,7 +52,7 @@ struct SnapshotTransferOptions {
   // No new chunk is sent while more than this is waiting for the socket.
   size_t unsent_max_bytes = 1 << 20;
   int64_t ack_timeout_ms = 10'000;  // The transfer fails if an ack takes longer.
-  // Replaces ack_timeout_ms while the receiver checks and loads the snapshot.
+  // Replaces ack_timeout_ms while the receiver syncs and checks the snapshot.
   int64_t finish_timeout_ms = 600'000;
   int64_t resume_ms = 60'000;      // how long both ends keep an interrupted transfer
   int64_t backoff_min_ms = 100;    // first pause before retrying a peer

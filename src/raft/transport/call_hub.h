@@ -25,8 +25,8 @@
 
 namespace kiwi::raft {
 
-// All methods run on the transport's loop, except for SetCallee and Call (see Calls), StopTaking
-// and FailRemaining.
+// All methods run on the transport's loop, except for SetCallee, Call, StopTaking and
+// FailRemaining.
 class CallHub final : public Calls, private LinkOwner {
  public:
   // The id that both ends of a call connection use. No member has it.
@@ -69,7 +69,7 @@ class CallHub final : public Calls, private LinkOwner {
     Done done;
   };
   enum class Verdict : uint8_t { kServed, kNoCallee, kCut };
-  // Metadata of a request or reply. They are sent as a service message of their own, just before
+  // Metadata of a request or reply. The header is sent as a service message of its own, just before
   // the body.
   struct Header {
     uint64_t id = 0;

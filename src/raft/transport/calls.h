@@ -3,8 +3,8 @@
 //
 // The first call to an address opens a connection, which stays open until it has been idle for a
 // while. A failed connection is not logged, and the next call retries at once. Requests with the
-// same value of `bulk` keep their order, and none is sent twice. Injected faults for "any node"
-// also affect calls, except those of a node to its own announced address.
+// same value of `bulk` keep their order, and none is sent twice. Injected faults that apply to "any
+// node" also affect calls, except for a node's calls to its own announced address.
 #pragma once
 
 #include <cstdint>

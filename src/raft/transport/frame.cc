@@ -128,8 +128,8 @@ constexpr int kSkipIncompressible = 15;
 constexpr size_t kHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
 // Counted for each entry against the size limit, because even an empty entry costs memory.
 constexpr size_t kEntryOverhead = 64;
-// AppendPiece reserves this much at once. It reserves more only in proportion to the data that have
-// arrived.
+// AppendPiece reserves up to this much in advance. Beyond that, it reserves only in proportion to
+// the data that have arrived.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 8;
 

@@ -70,8 +70,8 @@ struct ParsedFrame {
   size_t wanted = 0;  // if incomplete: the size needed
   Frame frame;        // its payload points into the input
 };
-// Parses the frame at the start of `in`. kCorruption: payload longer than payload_bytes_max, wrong
-// checksum, or unknown type or flag.
+// Parses the frame at the start of `in`. Returns kCorruption if the payload is longer than
+// payload_bytes_max, the checksum is wrong, or the type or a flag is unknown.
 Result<ParsedFrame> ParseFrame(std::string_view in, size_t payload_bytes_max);
 
 // Returns the uncompressed payload, which points into the frame or into *scratch.
@@ -104,7 +104,7 @@ class EntriesBody {
 
   struct FramePieces {
     std::vector<SharedBytes> pieces;  // header first
-    size_t raw_bytes = 0;             // of entries, uncompressed
+    size_t raw_bytes = 0;             // uncompressed size of the frame's payload
   };
   // Returns frame i, or null after the last one. A frame is created on its first use and kept as
   // long as the body. Uncompressed frames need memory only for their header.
@@ -154,7 +154,7 @@ void AppendPiece(std::string_view piece, size_t whole, std::string* out);
 class EntriesReader {
  public:
   explicit EntriesReader(size_t bytes_max) : bytes_max_(bytes_max) {}
-  // kCorruption: malformed, or longer than bytes_max.
+  // Returns kCorruption if the entries are malformed, or longer than bytes_max.
   Status Feed(std::string_view bytes);
   // Call after the last frame. The reader is empty afterwards.
   Result<std::vector<Entry>> Finish();

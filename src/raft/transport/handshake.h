@@ -1,6 +1,6 @@
 // Handshake between nodes (docs/formats.md, "Handshake"). Both sides prove that they know the
-// cluster's secret before they identify themselves. The secret is never sent, and an unknown client
-// learns only that Kiwi listens here.
+// cluster's secret before they identify themselves. The secret is never sent, and an
+// unauthenticated client learns only that Kiwi listens here.
 //
 // A proof is an HMAC-SHA256 keyed with the secret. It covers the sender's Side, the frame type,
 // both nonces, the id of the requested node, and the frame's content. So a proof cannot be
@@ -40,8 +40,9 @@ class Handshake {
 
   // Returns the payload of this side's next frame.
   std::string Write(FrameType type, uint8_t kind = 0, std::string_view content = {});
-  // Returns the content of the other side's next frame. kInvalidArgument: a wrong proof, or a
-  // refusal. kSerialization: another version. kCorruption: malformed, or not the expected frame.
+  // Returns the content of the other side's next frame. Fails with kInvalidArgument for a wrong
+  // proof or a refusal, with kSerialization for another protocol version, and with kCorruption for
+  // a malformed or unexpected frame.
   Result<std::string_view> Read(const Frame& frame);
 
   // Returns the node that the dialer wants to reach, once it has proven itself; kNoNode: any.

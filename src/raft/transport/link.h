@@ -104,7 +104,7 @@ class Link final : public net::Connection::Handler {
   void Evict(const Status& reason);
   void Pump();
   void ReleaseProbes();  // Handles the pings and pongs whose injected delay has ended.
-  bool WantsPump();      // True if there are frames to send, and room for them.
+  bool WantsPump();      // True if frames are waiting, and may be sent now.
   void Tick(int64_t now_ms);
 
   // --- net::Connection::Handler ---
@@ -202,7 +202,7 @@ class LinkSecurity {
   // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate
   // may belong to a node.
   void Accept(int fd, std::function<void(Result<net::Socket>)> done);
-  // Returns false while too many TLS handshakes are running to call Accept.
+  // Returns false while too many TLS handshakes are running. Accept must not be called then.
   bool has_room() const { return handshaker_.has_room(); }
   // Returns false if the current TLS settings forbid such a connection.
   bool Permits(bool dialed, bool encrypted) const;

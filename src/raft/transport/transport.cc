@@ -102,7 +102,7 @@ class Transport::Impl final : public LinkOwner {
   Impl(const TransportOptions& options, TransportHandler* handler);
   ~Impl() override;
 
-  // As in Transport.
+  // These implement the methods of Transport with the same names.
   Status Start();
   void Stop();
   int port() const;

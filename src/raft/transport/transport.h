@@ -42,7 +42,7 @@ struct PeerAddress {
   NodeId id = kNoNode;
   std::string host;  // a numeric address or a name
   int port = 0;
-  uint64_t disk_id = 0;  // expected id of its log; other ids are refused. 0: any
+  uint64_t disk_id = 0;  // The only disk id that is accepted from the peer. 0: any.
   // Alternative address, tried in turn with the first one while the peer is unreachable. Port 0:
   // none.
   std::string other_host = {};
@@ -56,7 +56,7 @@ struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
   NodeId id = kNoNode;
-  uint64_t disk_id = 0;     // id of its log
+  uint64_t disk_id = 0;     // its own disk id
   uint64_t knows = 0;       // disk id that it expects of the other side; 0: any
   LogIndex membership = 0;  // index of the newest membership change that it has applied
   std::string host;         // address for other nodes
@@ -83,7 +83,7 @@ inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 struct TransportOptions {
   NodeId self = kNoNode;
-  uint64_t disk_id = 0;        // of this node's log
+  uint64_t disk_id = 0;        // this node's disk id
   std::string announced_host;  // address of this node for other nodes
   int announced_port = 0;
   // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node
@@ -93,7 +93,7 @@ struct TransportOptions {
   std::string bind = "127.0.0.1";  // numeric, "*" or "::*"; empty: does not listen
   int port = 0;                    // 0: any free port, see port()
 
-  size_t frame_bytes = 256 << 10;  // of payload; 4 KiB to kFrameBytesMax
+  size_t frame_bytes = 256 << 10;  // payload per frame; 4 KiB to kFrameBytesMax
   // Entries of at least this size are compressed with LZ4; 0: never.
   size_t compress_min_bytes = 64 << 10;
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
@@ -120,7 +120,8 @@ struct TransportOptions {
   // Limit for accepted connections. At the limit, a new connection evicts one that has not
   // completed its handshake.
   size_t incoming_max = 64;
-  // Calls (calls.h) have at most this many connections in each direction, beside those of members.
+  // Calls (calls.h) have at most this many connections in each direction, in addition to those of
+  // members.
   size_t call_links_max = 1024;
   int64_t call_idle_ms = 30'000;  // The caller closes a connection that is unused for this long.
   int64_t spin_us = 0;            // LoopOptions::spin_us
@@ -140,15 +141,15 @@ class TransportHandler {
  public:
   virtual ~TransportHandler() = default;
   virtual void OnMessage(Message&& message) = 0;
-  // Messages to the peer were dropped, or a message stream between the two nodes broke. If it was
-  // the peer's stream, everything received on it has been delivered.
+  // Reports that messages to the peer were dropped, or that a message stream between the two nodes
+  // broke. If it was the peer's stream, everything received on it has been delivered.
   virtual void OnUnreachable(NodeId peer) = 0;
   virtual void OnService(NodeId from, ServiceKind kind, std::string&& payload) = 0;
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
   // Reports that this node's service stream to the peer is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
-  // A peer refused this node because the cluster has removed it, or has replaced its disk. Called
-  // for each refusal.
+  // Reports that a peer has refused this node because the cluster has removed it, or has replaced
+  // its disk. Called for each refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
   // Reports a node that has identified itself with this node's cluster id and generation, on a
   // dialed or an accepted connection. It is still refused afterwards if SetPeers does not list it,
@@ -176,7 +177,7 @@ struct PeerLinkStats {
   bool connected = false;          // the message stream
   bool service_connected = false;  // the service stream
   BreakerState breaker = BreakerState::kClosed;
-  int64_t rtt_us = -1;              // of the last ping; -1: not known
+  int64_t rtt_us = -1;              // round-trip time of the last ping; -1: not known
   int64_t last_contact_ms = -1;     // monotonic time of the last bytes from this peer; -1: never
   int64_t connected_since_ms = -1;  // monotonic start of the last message stream; -1: never
   uint64_t bytes_sent = 0;          // both streams, frames included
@@ -187,7 +188,7 @@ struct PeerLinkStats {
   uint64_t services_sent = 0;
   uint64_t services_received = 0;
   uint64_t reconnects = 0;    // connections established after the first of each stream
-  uint64_t bytes_queued = 0;  // now, all lanes
+  uint64_t bytes_queued = 0;  // current total of all lanes
   uint64_t errors[kLinkErrors] = {};
 
   // Returns the time since last_contact_ms, or -1 if there was no contact.

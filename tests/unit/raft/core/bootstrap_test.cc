@@ -1,4 +1,4 @@
-// Tests a group of which one initial member, the donor, has data, while the other voters have
+// Tests a cluster in which one initial member, the donor, has data, while the other voters have
 // neither roles nor entries.
 #include <gtest/gtest.h>
 

@@ -218,7 +218,7 @@ std::vector<std::string> SegmentsInUse(const std::string& folder) {
 TEST_F(SegmentLogTest, FindsLossOfAnySegment) {
   const testing::TempDir other;
   const std::string copy = other.Child("copy");
-  // The log has one segment, then several, and then a newest one that a start has written anew.
+  // The log has one segment, then several, and then a newest one that was rewritten at startup.
   for (const LogIndex last : {5, 60, 60}) {
     {
       const auto log = Open();

@@ -123,7 +123,7 @@ TEST(EntryClock, NewLeaderContinuesFromLastAppliedEntry) {
 
 // --- In a cluster ---
 
-// A key that expires early is a lost key.
+// Expiring a key early would lose data.
 TEST(EntryClock, NextLeaderContinuesFromBroadcastTime) {
   ManualClock first_machine(kStartMs);
   for (const int64_t skew_ms : {2 * kHourMs, -2 * kHourMs}) {

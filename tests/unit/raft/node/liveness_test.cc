@@ -60,7 +60,7 @@ class LoneMachine final : public StateMachine {
   std::atomic<bool> holds_checkpoints{false};
 };
 
-// A node of everysec, whose proposers write to the log themselves.
+// A node with raft.fsync everysec, whose proposing threads write the log themselves.
 class LoneNodeTest : public ::testing::Test {
  protected:
   explicit LoneNodeTest(FsyncMode mode = FsyncMode::kEverysec) : fsync_(mode) {}

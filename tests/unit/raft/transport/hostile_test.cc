@@ -162,7 +162,7 @@ TEST_F(Hostile, ManyUnauthenticatedConnectionsDoNotBlockMembers) {
   std::vector<std::unique_ptr<RawPeer>> crowd;
   for (int i = 0; i < 300; ++i) {  // more than the limit
     crowd.push_back(std::make_unique<RawPeer>(port()));
-    // Some say nothing, some are refused and stay, some belong to no cluster.
+    // Some connections send nothing, some stay open after a refusal, and some belong to no cluster.
     if (i % 3 == 1) (void)crowd.back()->Greet(8, 1);
     if (i % 3 == 2) {
       (void)crowd.back()->Greet(1000 + static_cast<NodeId>(i), 0, 0, StreamKind::kService);

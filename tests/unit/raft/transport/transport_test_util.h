@@ -69,7 +69,7 @@ class Recorder final : public TransportHandler {
     identities_[peer.id] = peer;
   }
 
-  // Returns the last peer that has refused this node as no member.
+  // Returns the last peer that has refused this node as a non-member.
   NodeId told() const {
     MutexLock lock(mu_);
     return told_.back();
