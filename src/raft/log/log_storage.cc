@@ -72,7 +72,7 @@ Status LogStorage::RecoverEntries(LogState* state) const {
     KIWI_RETURN_IF_ERROR(state->AppendStored(entry));
   }
   return it->status().WithContext(
-      fmt::format("raft log: cannot read behind entry {}", state->last_index()));
+      fmt::format("raft log: cannot read past entry {}", state->last_index()));
 }
 
 Status LogStorage::ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const {

@@ -78,8 +78,8 @@ void PoisonResolver::Resolve(Core& core) {
   const LogIndex seen = needs_snapshot_ ? kNoLimit : core.applied_index();
   needs_snapshot_ = leader != reports.end() && NeedsSnapshot(*hold_, seen, leader->second);
   if (std::exchange(obstacle_, verdict.obstacle) != obstacle_ && !obstacle_.empty()) {
-    KIWI_LOG(kWarn, "cannot void the record position={} reason=\"{}\"", hold_->position.ToString(),
-             obstacle_);
+    KIWI_LOG(kWarn, "cannot skip the poison record position={} reason=\"{}\"",
+             hold_->position.ToString(), obstacle_);
   }
   waits_ = LeadsAndHasSeenAll(core) && !verdict.obstacle.empty();
   // Hand over to a voter that has got past the record. Some may be unable to campaign, so try them
