@@ -7,6 +7,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/check.h"
 #include "base/host.h"
 #include "raft/core/confchange.h"
 
@@ -35,6 +36,29 @@ Status CheckInitialMember(const Surveyed& node, size_t count) {
   if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
     return {StatusCode::kInvalidArgument, "name all nodes in raft.initial-members of " + at};
   return {};
+}
+
+// Returns true if accepting the token would give the node a role and a disk id.
+bool MakesMember(const JoinToken& token, const NodeView& node) {
+  const Reservation* const reservation = FindReservation(token, node);
+  if (reservation == nullptr) return false;
+  const raft::Member* const member = token.membership.Find(reservation->node);
+  return member != nullptr && member->disk_id != 0 && token.membership.HasRole(member->id);
+}
+
+// Asserts the postconditions of PlanBootstrap. They hold whatever the nodes have answered.
+void AssertBootstrapRecord(const JoinToken& record, std::span<const Surveyed> nodes) {
+  const raft::Membership& group = record.membership;
+  KIWI_DCHECK(group.cluster_id != 0 && GenerationNumber(group.generation) == 1,
+              "a bootstrap starts the first generation of a cluster");
+  KIWI_DCHECK(record.reservations.size() == nodes.size() && group.members.size() == nodes.size(),
+              "each initial member has its own id, and there are no other members");
+  KIWI_DCHECK(!group.voters.empty(), "a new cluster has a voter");
+  for (const Surveyed& node : nodes) {
+    KIWI_DCHECK(node.view.has_value() && node.view->uninitialized() && !node.view->caller,
+                "only disks that no cluster claims are bootstrapped");
+    KIWI_DCHECK(MakesMember(record, *node.view), "the record names every initial member's disk");
+  }
 }
 
 // Returns the name of the file that the node has staged for --restore-from, or "". Any other staged
@@ -115,6 +139,7 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   }
   AssignRoles(initial_members.front()->peers.voters_max, &record);
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
+  AssertBootstrapRecord(record, nodes);
   return record;
 }
 
@@ -201,6 +226,10 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
     return Wait(contacts.empty() ? "this node has no data" : "this node and its peers have no data",
                 Advice::kCreate);
   }
+  for (const Surveyed& contact : contacts) {
+    KIWI_DCHECK(contact.view.has_value() && contact.view->uninitialized(),
+                "a node bootstraps only if no peer can have data");
+  }
   Step step = Wait("the listed node with the lowest id is about to create the cluster");
   if (self.peers.first) step.action = Step::Action::kBootstrap;
   return step;
@@ -242,6 +271,12 @@ Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leade
   KIWI_RETURN_IF_ERROR(CheckMember(*token.membership.Find(id)));
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(membership.FeatureLevel(), node.self.feature_level));
   KIWI_RETURN_IF_ERROR(CheckToken(node, token));
+  KIWI_DCHECK(token.reservations.size() == 1 && MakesMember(token, node),
+              "a leader's token admits exactly one disk");
+  KIWI_DCHECK(token.membership.voters == membership.voters, "a leader's token adds no voter");
+  KIWI_DCHECK(token.membership.cluster_id == membership.cluster_id &&
+                  token.membership.generation == membership.generation,
+              "a leader's token starts no generation");
   return token;
 }
 

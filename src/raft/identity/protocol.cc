@@ -2,10 +2,13 @@
 
 #include <algorithm>
 
+#include "base/check.h"
+
 namespace kiwi::identity {
 
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses, const Hello& hello) {
   const std::vector<Result<std::string>> replies = nodes.CallEach(addresses, hello);
+  KIWI_DCHECK(replies.size() == addresses.size(), "CallEach returns one result per address");
   std::vector<Surveyed> surveyed(addresses.size());
   for (size_t i = 0; i < surveyed.size(); ++i) {
     surveyed[i].address = addresses[i];
@@ -29,6 +32,7 @@ Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_key
 }
 
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record) {
+  KIWI_DCHECK(!record.reservations.empty(), "a bootstrap record names at least one disk");
   std::vector<Address> addresses;
   for (const Reservation& reservation : record.reservations) {
     const auto node = std::ranges::find_if(surveyed, [&reservation](const Surveyed& s) {

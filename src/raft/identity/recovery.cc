@@ -4,6 +4,7 @@
 #include <set>
 #include <tuple>
 
+#include "base/check.h"
 #include "raft/identity/admission.h"
 
 namespace kiwi::identity {
@@ -127,6 +128,42 @@ std::vector<raft::NodeId> LostWith(const RecoveryPlan& plan, const raft::Members
   return lost;
 }
 
+// Asserts the postconditions of PlanRecovery. They hold whatever the nodes have answered. `group`
+// is the newest membership that any node knows.
+void AssertRecoveryPlan(const RecoveryPlan& plan, const RecoveryRequest& request,
+                        const raft::Membership& group) {
+  const JoinToken& record = plan.record;
+  const raft::Membership& next = record.membership;
+  KIWI_DCHECK(group.cluster_id == 0 || SameShard(next, group), "a recovery keeps the cluster id");
+  // A corrupt answer can name the highest possible generation, whose successor wraps around.
+  KIWI_DCHECK(next.generation > plan.ended || (next.generation >> kGenerationRandomBits) == 0,
+              "a recovery starts a later generation");
+  KIWI_DCHECK(record.reservations.size() == plan.initial_members.size(),
+              "only the disks that answer get a reservation");
+  for (const raft::NodeId voter : next.voters) {
+    KIWI_DCHECK(std::ranges::count(record.reservations, voter, &Reservation::node) != 0,
+                "an absent member does not vote");
+  }
+
+  const NodeView& donor = *plan.initial_members.front().view;
+  for (const Surveyed& initial_member : plan.initial_members) {
+    const NodeView& node = *initial_member.view;
+    KIWI_DCHECK(FindReservation(record, node) != nullptr,
+                "the record names every initial member's disk");
+    KIWI_DCHECK(node.membership.cluster_id == 0 || NewestKnown(node).generation <= plan.ended,
+                "a recovery ends the newest generation that its nodes know");
+    KIWI_DCHECK(donor.self.id == request.donor || Rank(node) <= Rank(donor),
+                "the donor has the best log, unless the operator has chosen it");
+  }
+  if (request.source != Source::kSurvivors) return;
+  KIWI_DCHECK(HasData(donor) && record.donor == record.reservations.front().node,
+              "the donor has data, and is the first to get the record");
+  KIWI_DCHECK(
+      donor.disk != Disk::kIntact ||
+          (record.donor == donor.self.id && next.Find(record.donor)->disk_id == donor.self.disk_id),
+      "a donor that keeps its log keeps its member id and its disk id");
+}
+
 }  // namespace
 
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
@@ -248,6 +285,7 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
   AssignRoles(alone ? 1 : donor.peers.voters_max, &record);
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
   if (!record.Valid()) return Impossible("the answers of the nodes give no valid bootstrap record");
+  AssertRecoveryPlan(plan, request, group);
   return plan;
 }
 
