@@ -78,7 +78,10 @@ void LogState::Apply(const LogBatch& batch, const Plan& plan) {
   if (batch.state_dir != nullptr) state_dir_ = *batch.state_dir;
   if (batch.disk_id != nullptr) disk_id_ = *batch.disk_id;
   if (batch.hard_state != nullptr) hard_state_ = *batch.hard_state;
+  KIWI_DCHECK(base_index_ <= snapshot_.index, "only entries that a snapshot covers are compacted");
   if (!plan.has_new_entries) return;
+  KIWI_DCHECK(plan.truncate_from == 0 || plan.truncate_from > snapshot_.index,
+              "entries that a snapshot covers are never replaced");
   if (plan.truncate_from != 0) DropEntries(plan.truncate_from);
   for (size_t i = plan.skip; i < batch.entries->size(); ++i) AppendOne((*batch.entries)[i]);
 }
@@ -117,6 +120,7 @@ Status LogState::CheckCompact(LogIndex index) const {
 }
 
 void LogState::Compact(LogIndex index) {
+  KIWI_DCHECK(index >= base_index_ && index <= last_index_, "compaction stays within the log");
   base_term_ = *TermAt(index);
   while (base_index_ < index) {
     size_bytes_ -= sizes_.front();
@@ -233,6 +237,7 @@ Status LogState::CheckRecovered() const {
 
 void LogState::AppendOne(const Entry& entry) {
   KIWI_CHECK(entry.index == last_index_ + 1, "the log has no gaps");
+  KIWI_DCHECK(term_runs_.empty() || term_runs_.back().term <= entry.term, "terms never decrease");
   if (term_runs_.empty() || term_runs_.back().term != entry.term) {
     term_runs_.push_back({entry.index, entry.term});
   }
@@ -243,6 +248,8 @@ void LogState::AppendOne(const Entry& entry) {
   cache_bytes_ += entry.bytes().size();
   last_index_ = entry.index;
   ShrinkCache();
+  KIWI_DCHECK(sizes_.size() == last_index_ - base_index_, "every entry has a size");
+  KIWI_DCHECK(cache_.front().index == cached_first(), "the cache holds the newest entries");
 }
 
 void LogState::DropEntries(LogIndex from) {

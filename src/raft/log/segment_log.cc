@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "raft/log/segment_format.h"
@@ -252,6 +253,7 @@ void SegmentLog::FreeSegments() {
   const SegmentRef oldest =
       places_.regions().empty() ? segments_.back() : places_.regions().front().segment;
   while (segments_.front() != oldest) {
+    KIWI_DCHECK(segments_.size() > 1, "the segment that is being written is never recycled");
     segment_bytes_ -= segments_.front()->file->size();
     pool_.Give({segments_.front()->name, segments_.front()->file});
     segments_.pop_front();

@@ -174,6 +174,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
 }
 
 void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) {
+  KIWI_DCHECK(meta.index >= parts_.applied->index(), "a snapshot never rolls the state back");
   parts_.entry_clock->Observe(stage.clock());
   if (const Status status = parts_.machine->InstallSnapshot(stage); !status.ok()) {
     KIWI_LOG(kError,

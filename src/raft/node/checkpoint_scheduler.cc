@@ -4,6 +4,7 @@
 #include <chrono>
 #include <utility>
 
+#include "base/check.h"
 #include "base/log.h"
 #include "base/thread.h"
 
@@ -144,6 +145,7 @@ bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
 }
 
 void CheckpointScheduler::Count() {
+  KIWI_DCHECK(begun_ == done_, "only one checkpoint runs at a time");
   requested_ = false;
   ++begun_;
 }

@@ -49,6 +49,7 @@ void LogWorkBuilder::AddMembership(const Membership& membership) {
 }
 
 LogWork LogWorkBuilder::Take() {
+  KIWI_DCHECK(!writing_, "a write begins only after the previous one has succeeded");
   writing_ = !next_.empty();
   return std::exchange(next_, {});
 }
@@ -71,6 +72,7 @@ void LogWriter::Sleep(std::chrono::nanoseconds timeout) {
 }
 
 Status LogWriter::Write(const LogWork& work, bool sync) {
+  KIWI_DCHECK(owned(), "only the log's owner writes");
   LogBatch batch;
   if (work.has_hard_state) batch.hard_state = &work.hard_state;
   if (!work.entries.empty()) batch.entries = &work.entries;

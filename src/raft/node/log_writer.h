@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/metrics/histogram.h"
 #include "base/mutex.h"
@@ -169,7 +170,10 @@ class LogWriter {
   bool Acquire() { return !owned_.exchange(true); }
   // Gives up the log. The caller must then check for new work, because a thread whose Acquire
   // failed relies on the owner.
-  void Release() { owned_.store(false); }
+  void Release() {
+    KIWI_DCHECK(owned(), "only the log's owner releases it");
+    owned_.store(false);
+  }
   bool owned() const { return owned_.load(); }
   // Wakes the log thread, or keeps it from sleeping next time.
   void Wake() KIWI_EXCLUDES(mu_);

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
 #include "base/clock.h"
 
 namespace kiwi::raft {
@@ -130,6 +131,7 @@ void ProposalQueue::TakeAll(std::vector<Proposal*>* out) {
   MutexLock lock(mu_);
   Taken taken;
   TakeOthers(SIZE_MAX, SIZE_MAX, out, &taken);
+  KIWI_DCHECK(size_ == 0, "no proposal is left in the queue without an outcome");
   out->insert(out->end(), bulk_.begin(), bulk_.end());
   bulk_.clear();
   remote_ = 0;

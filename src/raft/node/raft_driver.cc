@@ -430,6 +430,7 @@ Status RaftDriver::storage_status() const {
 // --- Apply ---
 
 void RaftDriver::TakeCommitted(std::deque<Committed>* out) {
+  KIWI_DCHECK(out->empty(), "the applier finishes its entries before it takes more");
   MutexLock lock(mu_);
   out->swap(committed_);
 }
