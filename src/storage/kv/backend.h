@@ -1,18 +1,21 @@
-// Interface of all persistent storage: an ordered map of byte strings. Implementations: memory,
-// rocksdb, leveldb (factory.h). src/storage/README.md explains how to add one.
+// The interface of a storage backend: an ordered map of byte strings. The implementations are
+// memory, rocksdb and leveldb (factory.h); docs/guides/add-a-storage-backend.md explains how to add
+// one.
 //
-// Contract of every implementation (tests/unit/storage/kv/backend_contract_test.cc):
-//   - keys are ordered bytewise, unsigned; keys and values may contain any bytes;
-//   - Write() applies its batch atomically: even after a crash, all of it or none;
-//   - writes survive a crash in order: if one is present, so are all that returned before it;
-//   - a write with sync, or Sync(), makes itself AND all earlier writes durable;
-//   - after the first failed write or sync, all later writes return its error, until Resume()
-//     succeeds or the backend is opened again (a failed fsync is never retried as success); reads
-//     continue;
-//   - on a full disk, Open() succeeds for an existing database, which then counts as failed;
-//   - Open() refuses damaged data (kCorruption, naming file and offset if known), but removes an
-//     incomplete write at the end of the write-ahead log, which was never acknowledged.
-// Threads: all functions are thread-safe, but an Iterator or WriteBatch belongs to one thread at a
+// Every implementation must meet this contract (tests/unit/storage/kv/backend_contract_test.cc):
+//
+// - Keys are ordered as unsigned bytes. Keys and values may contain any bytes.
+// - Write() applies its batch atomically, even across a crash.
+// - Writes survive a crash in order: if one is present, so are all that returned before it.
+// - A write with `sync`, or a call to Sync(), also makes all earlier writes durable.
+// - After the first failed write or sync, all later writes return its error until Resume() succeeds
+//   or the backend is reopened. A failed fsync is never retried. Reads keep working.
+// - Opening an existing database succeeds on a full disk, but leaves the backend in the failed
+//   state.
+// - Opening refuses damaged data with kCorruption, naming the file and offset if known. It removes
+//   an incomplete write at the end of the write-ahead log, since that was never acknowledged.
+//
+// All functions are thread-safe, but an Iterator or a WriteBatch must be used by one thread at a
 // time. A backend must outlive its snapshots and iterators.
 #pragma once
 
@@ -32,8 +35,8 @@ class FaultInjectionFs;
 
 // Selects how the engine is tuned.
 enum class Profile {
-  kLog,    // the Raft log: little memory, writes are synced soon, and entries are deleted soon
-  kState,  // checkpoints of the keyspace: rows that are compressed already, written in order
+  kLog,    // The Raft log: little memory, frequent syncs, and short-lived entries.
+  kState,  // Checkpoints of the keyspace: already compressed rows, written in key order.
 };
 
 struct BackendOptions {
@@ -52,13 +55,13 @@ struct BackendOptions {
   FaultInjectionFs* fault_fs = nullptr;
 };
 
-// Collects mutations; later ones win. Created by Backend::NewBatch, and valid for that backend
-// only.
+// Collects mutations; if several affect the same key, the last one wins. Created by
+// Backend::NewBatch, and valid only for that backend.
 class WriteBatch {
  public:
   virtual ~WriteBatch() = default;
   virtual void Put(std::string_view key, std::string_view value) = 0;
-  // The value is the concatenation of the parts, which need not be copied first.
+  // Like Put, but the value is the concatenation of `parts`, which saves the caller a copy.
   virtual void PutParts(std::string_view key, const std::string_view* parts, size_t count) = 0;
   virtual void Delete(std::string_view key) = 0;
   // Deletes all keys in [begin, end).
@@ -80,16 +83,16 @@ class Iterator {
   virtual void SeekToFirst() = 0;
   virtual void Seek(std::string_view target) = 0;  // moves to the first key at or after target
   virtual void Next() = 0;
-  virtual std::string_view key() const = 0;  // valid until the next move
+  virtual std::string_view key() const = 0;  // Valid until the iterator moves.
   virtual std::string_view value() const = 0;
-  // Not ok: the iterator found damage or a read error. Valid() is false then.
+  // Returns an error if the iterator ran into damage or a failed read. Valid() is then false.
   virtual Status status() const = 0;
 };
 
 struct ReadOptions {
   const Snapshot* snapshot = nullptr;  // null: the latest
-  std::string lower;                   // iterators: first key, inclusive; empty: no bound
-  std::string upper;                   // exclusive; empty: no bound
+  std::string lower;                   // For iterators: the inclusive lower bound, or empty.
+  std::string upper;                   // For iterators: the exclusive upper bound, or empty.
 };
 
 struct WriteOptions {
@@ -100,11 +103,11 @@ struct Stats {
   uint64_t disk_bytes = 0;    // live files
   uint64_t memory_bytes = 0;  // write buffers and caches
   uint64_t wal_bytes = 0;
-  // Totals since the backend was opened; only for backends on a disk.
+  // Totals since the backend was opened. Only on-disk backends fill these in.
   uint64_t writes = 0;          // batches
-  uint64_t bytes_written = 0;   // size of the batches as given
+  uint64_t bytes_written = 0;   // total size of the batches
   uint64_t errors = 0;          // writes and syncs that failed
-  metrics::HistogramSum syncs;  // synced writes, and syncs alone
+  metrics::HistogramSum syncs;  // durations of synced writes and of Sync calls
 };
 
 class Backend {
@@ -118,7 +121,7 @@ class Backend {
   virtual Status Flush() = 0;
   // Frees the disk space of all deleted data. It may rewrite all other data.
   virtual Status Compact() { return Flush(); }
-  // kNotFound if the key does not exist.
+  // Returns kNotFound if the key does not exist.
   virtual Status Get(const ReadOptions& options, std::string_view key,
                      std::string* value) const = 0;
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;

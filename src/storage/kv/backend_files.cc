@@ -31,14 +31,14 @@ namespace {
 
 // --- the database of one file ---
 
-// A database that holds one file: its bytes in numbered rows, and its size. Its readers and its
-// writer keep it open. Thread-safe.
+// A database that holds one file: its bytes in numbered rows, and its size. The database stays open
+// as long as it has a reader or a writer. Thread-safe.
 class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
  public:
   static Result<std::shared_ptr<FileDatabase>> Create(const BackendOptions& options);
   // Returns kCorruption if the database is damaged or missing, or its file was never synced.
   static Result<std::shared_ptr<FileDatabase>> Open(const BackendOptions& options);
-  // Removes a database that is not open, as far as it can.
+  // Removes a database that is not open, ignoring errors.
   static void Destroy(const BackendOptions& options);
   // Calls Files::DropCache for all files of a database.
   static void DropCache(const BackendOptions& options);
@@ -312,7 +312,8 @@ class BackendFiles final : public Files {
     return {};
   }
 
-  // Closes an idle database. The next Open then reads and checks the engine's own files, too.
+  // Closes the file's database if it is idle, so that the next Open also rereads and checks the
+  // engine's own files.
   void DropCache(const std::string& name) override {
     MutexLock lock(mu_);
     links_->DropCache(name);
@@ -338,8 +339,8 @@ class BackendFiles final : public Files {
     return links_->Replace(kUnfinishedLinkName, name);
   }
 
-  // Removes the databases that no link names, such as those left by a crash. The links must be
-  // durable. OpenBackendFiles does not call this, because there a damaged link would cause its
+  // Removes the databases that no link refers to, such as those left by a crash. The links must be
+  // durable. OpenBackendFiles does not call this, because a damaged link would then cause its
   // intact database to be deleted.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;

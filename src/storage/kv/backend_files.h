@@ -14,8 +14,9 @@
 namespace kiwi::storage {
 
 // Opens the files in `options.path`, which is created if it is missing. New files use the engine
-// `options.name`. Existing ones are read with the engine that wrote them, and plain files as they
-// are. Only a synced file can be read. Opening a file writes to its database.
+// `options.name`. Existing files are read with the engine that wrote them, or directly if they are
+// plain files rather than links. A file can be read only after it has been synced. Opening a file,
+// even for reading, writes to its database.
 Result<std::unique_ptr<Files>> OpenBackendFiles(const BackendOptions& options);
 
 // Returns the name of the folder that holds the contents of the file `name`, or an empty string if

@@ -9,7 +9,7 @@
 
 namespace kiwi::storage {
 
-// Cursor: movable, with the (non-virtual) functions of Iterator.
+// Cursor must be movable, and have the same methods as Iterator, but they need not be virtual.
 template <typename Cursor>
 class BoundedIterator final : public Iterator {
  public:

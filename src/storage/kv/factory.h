@@ -17,7 +17,7 @@ struct BackendKind {
   // Opens the backend. If on_disk is set, OpenBackend has already created options.path.
   Result<std::unique_ptr<Backend>> (*open)(const BackendOptions& options);
   bool on_disk = true;   // false: stores nothing, and needs no directory
-  bool fault_fs = true;  // works on a FaultInjectionFs, so that faults can be injected
+  bool fault_fs = true;  // false: cannot run on a FaultInjectionFs
 };
 
 // backends.cc lists the backends of kiwi-server. A program that defines this function itself is
@@ -35,8 +35,9 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options);
 
 Result<std::unique_ptr<Backend>> OpenRocksDb(const BackendOptions& options);
 Result<std::unique_ptr<Backend>> OpenLevelDb(const BackendOptions& options);
-// An ordered map in memory with versions, which keep snapshots and iterators consistent. For tests,
-// and for nodes whose data need not survive the process. Sync() and Flush() do nothing.
+// Opens an ordered, multi-version map in memory. The versions keep snapshots and iterators
+// consistent. Meant for tests, and for nodes whose data need not outlive the process. Sync() and
+// Flush() do nothing.
 Result<std::unique_ptr<Backend>> OpenMemory(const BackendOptions& options);
 
 }  // namespace kiwi::storage

@@ -14,8 +14,8 @@ namespace kiwi::storage {
 
 class IoMeter {
  public:
-  // Runs call() and returns its status. `bytes` is how much it writes, or 0 if it only syncs. Times
-  // it if `sync` is set.
+  // Runs call() and returns its status. `bytes` is the size of the write, or 0 for a plain sync.
+  // The call is timed if `sync` is set.
   template <typename Call>
   Status Measure(bool sync, size_t bytes, Call call) {
     const uint64_t start = sync ? Ticks::Now() : 0;

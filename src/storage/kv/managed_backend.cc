@@ -67,7 +67,7 @@ Result<std::unique_ptr<Backend>> ManagedBackend::Open(const EngineKind& kind,
 ManagedBackend::~ManagedBackend() {
   KIWI_CHECK(views_ == 0, "a backend outlives its snapshots and iterators");
   // An empty write stores the last sync note (wal_order.h). Without it, damage to the last writes
-  // would pass for a torn write.
+  // would be mistaken for a torn write.
   if (options_.profile == Profile::kLog && failure_.ok() && engine_ && watch_->Check().ok()) {
     (void)engine_->Write({.sync = true}, kind_.new_batch().get());
   }

@@ -29,8 +29,8 @@ namespace kiwi::storage {
 
 // --- engines ---
 
-// Counts itself in *views. Every iterator and snapshot holds one, because their engine must not be
-// closed while they exist.
+// Increments *views for its own lifetime. Every iterator and snapshot holds a View, because the
+// engine must not be closed while they exist.
 class View {
  public:
   explicit View(std::atomic<int>* views) : views_(views) { views_->fetch_add(1); }
@@ -42,9 +42,9 @@ class View {
   std::atomic<int>* views_;
 };
 
-// The adapter of an on-disk engine; the methods are those of Backend. ManagedBackend adds the
-// directory lock, the failed state, Resume and write statistics, so an engine need not remember a
-// failure or recover while it is open.
+// The adapter of an on-disk engine. Its methods have the same contracts as those of Backend.
+// ManagedBackend adds the directory lock, the failed state, Resume and write statistics, so an
+// engine does not have to remember a failure or recover from it while it is open.
 class DiskEngine {
  public:
   virtual ~DiskEngine() = default;
@@ -61,14 +61,14 @@ class DiskEngine {
   virtual uint64_t LeftoverBytes() const { return 0; }
 };
 
-// Constant that describes one kind of engine.
+// Describes one kind of engine.
 struct EngineKind {
   std::string_view name;
-  // Opens a directory that is locked, and refuses damaged data (kCorruption). `views` outlives the
-  // engine.
+  // Opens the engine in a directory that the caller has locked. Returns kCorruption for damaged
+  // data. `views` outlives the engine.
   Result<std::unique_ptr<DiskEngine>> (*open)(const BackendOptions& options,
                                               std::atomic<int>* views);
-  // Creates a batch that works with every instance, including those opened later.
+  // Creates a batch that works with every instance of the engine, so that it survives a Resume.
   std::unique_ptr<WriteBatch> (*new_batch)();
 };
 
@@ -121,8 +121,8 @@ class ManagedBackend final : public Backend {
   std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const override;
   std::unique_ptr<const Snapshot> GetSnapshot() const override;
   Stats GetStats() const override;
-  // kBusy while iterators or snapshots are open. If the disk is writable but the engine cannot be
-  // opened, reads fail as well, until a later Resume() succeeds.
+  // Returns kBusy while iterators or snapshots are open. If the disk is writable but the engine
+  // cannot be reopened, reads fail as well, until a later Resume() succeeds.
   Status Resume() override;
   std::string_view Name() const override { return kind_.name; }
 
@@ -143,11 +143,11 @@ class ManagedBackend final : public Backend {
   std::atomic<bool> compaction_due_{false};  // A flush or compaction found the disk full.
   IoMeter meter_;
   mutable std::atomic<int> views_{0};
-  // Shared while the engine is used, exclusive while it is replaced.
+  // Held shared while the engine is in use, and exclusively while it is being replaced.
   mutable SharedMutex gate_;
-  // The files of an engine that was opened on a full disk.
+  // Holds the changes of an engine that was opened on a full disk in memory. Otherwise null.
   std::unique_ptr<FaultInjectionFs> overlay_ KIWI_GUARDED_BY(gate_);
-  // Null after a failed attempt to reopen it.
+  // Null if the last attempt to reopen the engine failed.
   std::unique_ptr<DiskEngine> engine_ KIWI_GUARDED_BY(gate_);
 };
 

@@ -20,7 +20,8 @@ struct Version {
   Sequence sequence;
   Value value;
 };
-// Ascending by sequence; more than one only while a snapshot or an iterator needs the older ones.
+// The versions of one key, oldest first. There is more than one only while a snapshot or an
+// iterator needs the older ones.
 using Versions = std::vector<Version>;
 
 struct Op {
@@ -176,7 +177,8 @@ class Store {
   Map map_ KIWI_GUARDED_BY(mu_);
   Sequence last_ KIWI_GUARDED_BY(mu_) = 0;
   std::multiset<Sequence> pins_ KIWI_GUARDED_BY(mu_);
-  std::vector<std::string> stale_ KIWI_GUARDED_BY(mu_);  // keys changed while something was pinned
+  // Keys that changed while a sequence was pinned, and may need pruning.
+  std::vector<std::string> stale_ KIWI_GUARDED_BY(mu_);
   uint64_t bytes_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

@@ -52,12 +52,13 @@ Record HeaderAt(std::string_view file, size_t at) {
 
 bool ChecksumHolds(std::string_view file, size_t at, const Record& record, size_t length) {
   return Unmask(record.crc) ==
-         ExtendCrc32c(0, file.substr(at + kHeader - 1, 1 + length));  // type and payload
+         // The checksum covers the type and the payload.
+         ExtendCrc32c(0, file.substr(at + kHeader - 1, 1 + length));
 }
 
 size_t BlockEnd(size_t at) { return (at / kBlock + 1) * kBlock; }
 
-// True if a complete record begins here.
+// Returns true if a complete record with a correct checksum begins at `at`.
 bool ValidAt(std::string_view file, size_t at) {
   const size_t end = std::min(BlockEnd(at), file.size());
   if (at + kHeader > end) return false;
@@ -88,8 +89,8 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
   return AllZeros(file.substr(from));
 }
 
-// Returns where the invalid record at `at` ends. Its header may be the damaged part, so the length
-// counts only if the type is known, and only up to the next valid record.
+// Returns where the invalid record at `at` ends. The header itself may be damaged, so its length is
+// trusted only if its type is valid, and only up to the next valid record.
 size_t EndOfInvalid(std::string_view file, size_t at) {
   const Record record = HeaderAt(file, at);
   size_t end = at + kHeader;
@@ -126,7 +127,7 @@ LogScan ClassifyInvalid(std::string_view file, size_t at, size_t valid_end, std:
   scan.gap = FindGap(file, at);
   scan.verdict = LogScan::Verdict::kDamaged;
   if (ValidRecordFollows(file, at)) {
-    scan.what += ", with valid records behind it";
+    scan.what += ", with valid records after it";
     return scan;
   }
   const size_t rest = file.size() - at;
@@ -206,7 +207,7 @@ enum Tag : uint64_t {
   // RocksDB only.
   kMinLogNumberToKeep = 10,
   kMaxColumnFamily = 203,
-  kSafeToIgnore = 1 << 13,  // a bit: the field is a length-prefixed string
+  kSafeToIgnore = 1 << 13,  // If this bit is set, the field is a length-prefixed string.
 };
 
 }  // namespace
@@ -374,7 +375,7 @@ Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory,
   if (!check.is_new) {
     KIWI_RETURN_IF_ERROR(CheckDatabase(files, check.files, wals, &check.manifest));
   } else if (has_tables || !wals.empty()) {
-    // An engine would take this for a new database, and delete what is there.
+    // An engine would treat this as a new database, and delete the existing files.
     return Damaged(files.Path("CURRENT"), "is missing, although there are data files");
   }
   return check;

@@ -41,8 +41,8 @@ struct LogScan {
   uint64_t valid_end = 0;  // end of the last complete record
   uint64_t offset = 0;     // start of the incomplete write or of the damage
   std::string what;        // description for the error message
-  // Set if the invalid record at `offset` contains zeros that look like an unwritten sector: their
-  // offset in the file.
+  // The file offset of zeros in the invalid record at `offset` that look like an unwritten sector,
+  // if there are any.
   std::optional<uint64_t> gap;
 };
 
@@ -72,16 +72,19 @@ struct RecoveryCheck {
   std::vector<std::string> files;
 };
 
-// Returns kCorruption with file and offset for:
-//   - damage in a write-ahead log or in the MANIFEST, or an incomplete log that is not the last;
-//     a gap in the MANIFEST is cut off if the logs hold all writes since the edits before it;
-//   - a missing CURRENT, or one that names no MANIFEST;
-//   - missing writes between the tables and the logs, or between two logs, according to their
-//     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved
-//     its writes into a table.
+// Checks the directory. Returns kCorruption, with the file and offset, in these cases:
 //
-// Durably truncates the last log at an incomplete write, or at a gap that no sync note covers
-// (wal_order.h). The caller must hold the directory's lock. `fault_fs` may be null.
+// - A write-ahead log or the MANIFEST is damaged, or a log other than the last one is incomplete.
+// - CURRENT is missing, or does not name a MANIFEST.
+// - The sequence numbers show that writes are missing between the tables and the logs, or between
+//   two logs. Then either a log file was lost, or the MANIFEST's last edit, which recorded that the
+//   log's writes had moved to a table.
+//
+// Repairs what a crash can cause, by truncating the file durably. The last log is truncated at an
+// incomplete write, or at a gap (zeroed sectors) that no sync note covers (wal_order.h). The
+// MANIFEST is truncated at a gap if the logs hold all writes since its remaining edits.
+//
+// The caller must hold the directory's lock. `fault_fs` may be null.
 Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage

@@ -1,13 +1,13 @@
 // Makes write-ahead logs durable in order: before a new one is created, all older ones are synced.
-// Otherwise, a crash soon after an engine changed its log could keep records of the new file and
+// Otherwise, a crash soon after an engine has switched logs could keep records of the new file and
 // lose some of the old one. LevelDB would even acknowledge a sync of the new file while the end of
-// the old one is only in memory. With this order, all log files but the last must be complete when
-// a database is opened. The cost is one sync per memtable.
+// the old one is only in memory. Because of this order, recovery can require all log files but the
+// last to be complete. The cost is one sync per memtable.
 //
-// Within the last file, a power failure may keep any pages that were not synced. So the first write
-// after a sync carries a sync note, which says how much of the file was durable. Zeroed sectors
-// within that part are damage; later ones are a torn write (recovery_check.h). A clean close writes
-// a last note.
+// Within the last file, a power failure may keep any subset of the unsynced pages. So the first
+// write after a sync carries a sync note, which says how much of the file was durable. Zeroed
+// sectors within that part are damage; later ones are a torn write (recovery_check.h). A clean
+// close writes a final note.
 #pragma once
 
 #include <atomic>

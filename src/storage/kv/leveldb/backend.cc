@@ -58,8 +58,8 @@ bool Passes(leveldb::Env* env, const std::string& path) {
   return it->status().ok();
 }
 
-// Returns the path of the first table in the directory with a wrong checksum; empty if there is
-// none. Reads every table, so call it only after an error.
+// Returns the path of the first table in the directory that fails its checksum, or an empty string.
+// Reads every table, so call it only after an error.
 std::string FindDamagedTable(leveldb::Env* env, const std::string& directory) {
   std::vector<std::string> names;
   if (!env->GetChildren(directory, &names).ok()) return {};
@@ -119,10 +119,10 @@ bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) 
          GetLengthPrefixed(edit, &last_key);
 }
 
-// Returns the table files that no MANIFEST edit names. Returns none if in doubt: there are several
-// MANIFESTs, the MANIFEST is damaged, or a table that it needs is missing. The files may be removed
-// only while the database is closed, and after CheckBeforeRecovery has found that no writes are
-// missing.
+// Returns the table files that no MANIFEST edit mentions. To be safe, returns none if there are
+// several MANIFESTs, the MANIFEST is damaged, or a table that it needs is missing. The files may be
+// removed only while the database is closed, and after CheckBeforeRecovery has found that no writes
+// are missing.
 std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   const Result<std::vector<std::string>> names = files.List();
   const auto is_manifest = [](const std::string& name) { return name.starts_with("MANIFEST-"); };
@@ -215,8 +215,8 @@ class LevelBatch final : public WriteBatch {
   }
 
  private:
-  // Adds deletions for the keys in `range` that segments_[0] to segments_[last] put. Expand's
-  // iterator misses them, because they are not in the database yet.
+  // Adds deletions for the keys in `range` that were put by segments_[0] to segments_[last].
+  // Expand's iterator misses them, because they are not in the database yet.
   void DeletePutKeys(const Range& range, size_t last, leveldb::WriteBatch* out) const {
     struct Collector final : public leveldb::WriteBatch::Handler {
       void Put(const Slice& key, const Slice&) override {
@@ -463,9 +463,9 @@ class LevelEngine final : public DiskEngine {
   }
 
  private:
-  // Writes a pending sync note (wal_order.h), as the deletion of a key, because LevelDB logs only
-  // mutations. Databases of checkpoints get no notes: such keys would make their tables overlap,
-  // and a checkpoint is valid only once it is fully flushed.
+  // Writes a pending sync note (wal_order.h). The note is written as the deletion of a key, because
+  // LevelDB logs only mutations. Checkpoint databases get no notes: the extra keys would make their
+  // tables overlap, and a checkpoint is valid only once it is fully flushed anyway.
   Status WriteSyncNote() {
     const std::string note = profile_ == Profile::kLog ? resources_->wals.TakeSyncNote() : "";
     return note.empty() ? Status() : FromLevel(db_->Delete({}, note));

@@ -15,10 +15,14 @@ namespace kiwi::storage {
 // environment is valid until the next FaultInjectionFs::Crash.
 std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 
-// Adds guarantees that LevelDB lacks to the files of `target` (null: the operating system's):
-//   - write-ahead logs, and their names, become durable in order (wal_order.h);
-//   - renaming a file (CURRENT) is durable;
-//   - tables are read, not mapped, so that a failing disk causes an error instead of SIGBUS.
+// Wraps `target`, or the operating system's files if it is null, and adds guarantees that LevelDB
+// lacks:
+//
+// - Write-ahead logs and their names become durable in order (wal_order.h).
+// - Renaming a file, such as CURRENT, is durable.
+// - Tables are read rather than memory-mapped, so that a failing disk causes an error instead of
+//   SIGBUS.
+//
 // `order` must outlive the environment.
 std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
                                           FaultInjectionFs* fault_fs, WalOrder* order);

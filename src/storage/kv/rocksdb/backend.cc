@@ -28,8 +28,8 @@ namespace {
 
 using rocksdb::Slice;
 
-// Returns the path of the first table in the directory that cannot be opened or has a wrong
-// checksum; empty if there is none. Reads every table, so call it only after an error.
+// Returns the path of the first table in the directory that cannot be opened or fails its checksum,
+// or an empty string. Reads every table, so call it only after an error.
 std::string FindDamagedTable(const rocksdb::Options& options, const DiskFiles& files) {
   const auto names = files.List();
   if (!names.ok()) return {};
@@ -56,9 +56,9 @@ Status FromRocks(const rocksdb::Status& s) {
   return {StatusCode::kIo, text};
 }
 
-// Forwards RocksDB's lines to our log, so that no LOG files grow in the data directory. Each line
-// is logged at a lower level, because RocksDB's warnings are mostly routine (a full memtable), and
-// its errors are also returned as statuses.
+// Forwards RocksDB's log lines to Kiwi's log, so that no LOG files grow in the data directory.
+// Their level is lowered, because RocksDB's warnings are mostly routine (such as a full memtable),
+// and its errors are also returned as statuses.
 class LogForwarder final : public rocksdb::Logger {
  public:
   LogForwarder() : rocksdb::Logger(rocksdb::InfoLogLevel::WARN_LEVEL) {}
@@ -121,7 +121,8 @@ class RocksBatch final : public WriteBatch {
   size_t SizeBytes() const override { return batch_.GetDataSize(); }
 
   rocksdb::WriteBatch* native() { return &batch_; }
-  // The error of a mutation that RocksDB refused. It limits keys, values and batches to 4 GB.
+  // The error of a mutation that RocksDB refused, if any. RocksDB limits keys, values and batches
+  // to 4 GB.
   const rocksdb::Status& error() const { return error_; }
 
  private:
@@ -258,7 +259,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   native.create_if_missing = true;
   native.disable_auto_compactions = !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy();
   native.paranoid_checks = true;
-  // Preallocation takes about 10 MB for each database, which a full disk's reserve may not cover.
+  // Preallocation takes about 10 MB per database, which may exceed the space that is reserved for a
+  // full disk.
   native.allow_fallocate = false;
   native.max_open_files = options.max_open_files;
   native.max_background_jobs = options.background_threads;

@@ -87,8 +87,8 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
     return s;
   }
 
-  // Syncs the directory first, because RocksDB would install CURRENT before its MANIFEST's name is
-  // durable.
+  // Syncs the directory first, because RocksDB would otherwise install CURRENT before the name of
+  // its MANIFEST is durable.
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
                       IODebugContext* dbg) override {
     IOStatus s;
