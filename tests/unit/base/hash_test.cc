@@ -27,7 +27,7 @@ TEST(KeySlotTest, IsTheCrcOfKeysOfAnyLength) {
     std::string key(random.Below(100), ' ');
     for (char& c : key) {
       c = static_cast<char>(random.Below(256));
-      if (c == '{') c = '|';  // differs from a brace in few bits
+      if (c == '{') c = '|';  // differs from '{' in only a few bits
     }
     ASSERT_EQ(KeySlot(key), SlotOfWhole(key)) << "length " << key.size();
   }

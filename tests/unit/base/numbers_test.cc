@@ -42,7 +42,7 @@ TEST(Numbers, DoubleParsingIsStricterThanStrtod) {
   EXPECT_EQ(v, -std::numeric_limits<double>::infinity());
   ASSERT_TRUE(ParseDouble("+infinity", &v));
   EXPECT_TRUE(std::isinf(v));
-  ASSERT_TRUE(ParseDouble("4.9e-324", &v));  // a denormal is no underflow
+  ASSERT_TRUE(ParseDouble("4.9e-324", &v));  // A denormal is not an underflow.
   EXPECT_GT(v, 0);
   for (const char* text : {"", " 1", "1 ", "1x", "nan", "-nan", "1e400", "1e-400", "abc", "--1"}) {
     EXPECT_FALSE(ParseDouble(text, &v)) << text;

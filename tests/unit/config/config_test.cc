@@ -97,8 +97,8 @@ TEST(Config, UnknownNameGetsSuggestion) {
             "command line: --raft.fsnc: unknown option; did you mean \"raft.fsync\"?");
 }
 
-// Nodes with several initial members start with the keyspace's defaults, and others with the
-// configuration's.
+// Nodes with several initial members start with the keyspace's defaults. Other nodes start with the
+// configured values.
 TEST(Config, ReplicatedSettingsHaveOneDefault) {
   const keyspace::KeyspaceOptions configured = Config().Read(keyspace::SettingRows);
   for (const keyspace::Setting& setting : keyspace::kSettings) {
@@ -219,7 +219,8 @@ TEST(Config, ShippedFileHasDefaults) {
   const auto text = ReadConfigFile(path.string());
   ASSERT_TRUE(text.ok()) << text.status().message();
   for (const auto& [option, value] : OptionsIn(*text)) {
-    // The file opens the endpoint on loopback; several servers without a file must not collide.
+    // The file enables the endpoint on loopback. By default it is off, so that several servers
+    // without a file do not collide.
     if (option == IndexOf("metrics.port")) continue;
     EXPECT_EQ(value, DefaultValues()[option].text) << Options()[option].shown_name();
   }

@@ -24,7 +24,7 @@ TEST(LinkFaults, RulesApplyToOneDirection) {
   EXPECT_FALSE(faults.Evaluate(1, 3, "append").drop);
   faults.Inject({0, 3, LinkFaultKind::kPartition});
   EXPECT_TRUE(faults.Partitioned(9, 3));
-  EXPECT_FALSE(faults.Partitioned(1, 2));  // a loss, not a cut
+  EXPECT_FALSE(faults.Partitioned(1, 2));  // A drop rule is not a partition.
 }
 
 TEST(LinkFaults, RulesAddUpAndAreClearedOneByOne) {
@@ -39,7 +39,7 @@ TEST(LinkFaults, RulesAddUpAndAreClearedOneByOne) {
   EXPECT_FALSE(faults.Clear(one));
   EXPECT_EQ(faults.Evaluate(1, 2, "append").delay_ms, 5);
   const uint64_t three = faults.Inject({1, 2, LinkFaultKind::kDrop});
-  EXPECT_GT(three, two);  // ids are not used again
+  EXPECT_GT(three, two);  // Ids are never reused.
   EXPECT_TRUE(faults.Clear(two));
   EXPECT_TRUE(faults.Clear(three));
   EXPECT_FALSE(faults.active());

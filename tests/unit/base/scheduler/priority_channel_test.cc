@@ -229,7 +229,7 @@ TEST(PriorityChannel, WakeUpBeforeSleepIsNotLost) {
   Numbered task;
   ASSERT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
   channel.WaitForWork(600'000);
-  channel.WaitForWork(600'000);  // still work for workers: no sleep
+  channel.WaitForWork(600'000);  // Does not sleep while worker tasks are queued.
 }
 
 // Producers push as fast as the bounds allow, on all levels and affinities; a net loop and workers
@@ -249,7 +249,7 @@ TEST(PriorityChannel, ManyThreadsLoseNoTaskAndKeepOrder) {
   std::atomic<int> done{0};
   std::atomic<int> out_of_order{0};
   auto drain = [&](bool helper) {
-    // A drainer sees each producer's tasks of one level and affinity in order.
+    // Each consumer sees a producer's tasks of one level and affinity in order.
     std::map<std::pair<int, int>, int> last;
     while (done.load() < kProducers * kEach) {
       Task* task = helper ? channel.TryPopInline() : channel.TryPopForWorker();

@@ -228,7 +228,7 @@ TEST(ScalerTrace, FollowsLoadSteps) {
   EXPECT_GE(sim.MaxThreads(5000, 20'000), 6);
   EXPECT_EQ(sim.trace.back().threads, 1) << "back at the minimum";
   EXPECT_LT(sim.trace.back().queue, 1000);
-  // Against a pool of the maximum size at the same throughput.
+  // Compare with a pool of the maximum size at the same throughput.
   EXPECT_LT(static_cast<double>(sim.thread_ms), 0.7 * 8 * 60'000);
   // No thrashing: a shrink that had to be reversed is not retried soon.
   int turns = 0;
@@ -251,7 +251,7 @@ TEST(ScalerTrace, RevertsFailedGrowthAndWaits) {
   EXPECT_NEAR(history[0].throughput_after, 10'000, 500);
   EXPECT_EQ(history[1].cause, ResizeCause::kFailedGrowth);
   EXPECT_EQ(history[1].to, 1);
-  // In a minute: tries after 10, 20, 40 seconds; each lasts some 300 ms.
+  // Within a minute, the pool retries after 10, 20 and 40 seconds, for about 300 ms each time.
   EXPECT_LE(history.size(), 8u);
   EXPECT_EQ(sim.MaxThreads(0, 60'000), 2);
   EXPECT_LT(sim.thread_ms, 62'000);

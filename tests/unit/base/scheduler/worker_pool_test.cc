@@ -145,7 +145,7 @@ TEST(WorkerPool, ReserveServesHighWhileWorkersAreBusy) {
   EXPECT_EQ(pool.stats().reserve_tasks, 100u);
 }
 
-// As CONFIG SET does, which the reserve may run.
+// CONFIG SET makes this call, and may itself run on the reserve worker.
 TEST(WorkerPool, ReserveCanStopAndRestartItself) {
   PriorityChannel channel{{}};
   WorkerPool pool(&channel, "pool");

@@ -23,7 +23,7 @@ class FaultInjectionFsTest : public ::testing::Test {
   }
   bool SyncDirectory() { return fault_fs_.SyncDirectory(session(), dir_.path()).ok(); }
   bool RealExists(const std::string& name) const { return std::filesystem::exists(Path(name)); }
-  // Through the FaultInjectionFs.
+  // Reads the file through the FaultInjectionFs.
   std::string Read(const std::string& name) {
     const auto file = fault_fs_.Open(session(), Path(name));
     if (!file.ok()) return "(none)";

@@ -185,7 +185,8 @@ TEST_P(Crash, BatchesAreAtomic) {
 }
 
 TEST_P(Crash, DetectsLostSync) {
-  // The tests above prove something only if a sync that makes nothing durable fails them.
+  // Checks the tests above: they prove something only if they fail when a sync makes nothing
+  // durable.
   fault_fs_.faults().OnlyPathsWith(".log");
   fault_fs_.faults().LieAboutAllSyncs(true);
   ASSERT_TRUE(Put("a", "1", true).ok());

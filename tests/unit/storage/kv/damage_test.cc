@@ -44,7 +44,8 @@ class Damage : public ::testing::TestWithParam<std::string> {
     return std::move(opened).value();
   }
 
-  // Keys 0.. to kKeys, synced one by one; the first half in a table, the rest in the log.
+  // Writes keys 0 to kKeys, syncing each. The first half ends up in a table, and the rest in the
+  // log.
   void Prepare() {
     const auto backend = MustOpen(original_);
     for (int i = 0; i < kKeys; ++i) {
@@ -55,7 +56,7 @@ class Damage : public ::testing::TestWithParam<std::string> {
         ASSERT_TRUE(backend->Flush().ok());
       }
     }
-    // As a crash would leave it: an orderly close may tidy up.
+    // Copy the files as a crash would leave them, because a clean close may tidy them up.
     CopyDirectory(original_, pristine_);
   }
 
