@@ -23,7 +23,7 @@
 namespace kiwi::ctl {
 namespace {
 
-// Each attempt costs the leader a checkpoint, so the pause after a failed backup doubles.
+// Each attempt costs the leader a checkpoint, so the pause doubles after each failed backup.
 constexpr int64_t kBackupPauseMinMs = 1000;
 constexpr int64_t kBackupPauseMaxMs = 600'000;
 constexpr int64_t kOncePollMs = 20;

@@ -22,8 +22,9 @@ struct ArchiverOptions {
   bool once = false;  // Catch up, take a backup if one is due, and return.
 };
 
-// Prints its progress. Unless `once` is set, it retries after all failures of nodes and networks,
-// and returns only for an error that needs an operator. The process may be killed at any moment.
+// Runs the archiver and prints its progress. Unless `once` is set, it retries after any node or
+// network failure, and returns only for an error that needs an operator. The process may be killed
+// at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -151,8 +151,8 @@ Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_i
   const ClusterClientOptions access = OptionsFor(wanted, options);
   KIWI_ASSIGN_OR_RETURN(const shards::ShardState before, DumpShard(access, cluster_id, clock));
   shards::ShardState inside;
-  // Without the key of an encrypted file, its slots can only be estimated from the states before
-  // and after.
+  // If the file is encrypted and we lack its key, we cannot read which slots it holds. Estimate
+  // them from the shard's state before and after the checkpoint.
   const auto estimate = [&]() -> Status {
     KIWI_ASSIGN_OR_RETURN(const shards::ShardState after, DumpShard(access, cluster_id, clock));
     inside = HeldThroughout(before, after);
@@ -420,7 +420,7 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     if (topology.ok() && topology->sharded())
       return FetchBackupFolder(cluster, options.path, options.keys, clock);
     if (!topology.ok()) why = topology.status();
-    // Go on if SHARD STATUS is refused: backing up an unsharded cluster must not require that
+    // Continue if SHARD STATUS is refused: backing up an unsharded cluster must not require that
     // permission.
     if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return why;
   }

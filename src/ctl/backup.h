@@ -23,7 +23,7 @@ struct BackupOptions {
   BackupKeys keys;     // Only for verifying encrypted files.
 };
 
-// Saves and verifies a backup, and prints a summary. It removes the remains of an interrupted run.
+// Saves and verifies a backup, and prints a summary. Files left by an interrupted run are removed.
 Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options, Clock* clock);
 
 struct BackupSummary {

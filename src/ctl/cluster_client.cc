@@ -160,7 +160,7 @@ bool ClusterClient::BackOff(int64_t deadline_ns, ::kiwi::Status* why) {
   const int64_t left_ms = LeftMs(deadline_ns);
   if (left_ms == 0 && why->code() == StatusCode::kNetwork && !previous_error_.ok()) {
     // The last attempt may have timed out only because the deadline was near, so the previous error
-    // says more.
+    // is more informative.
     *why = previous_error_;
   }
   if (why->code() == StatusCode::kInvalidArgument || left_ms == 0) return false;
@@ -216,8 +216,8 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
 
 Result<Value> ClusterClient::Status(bool any) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
-  // With `any`, wait only briefly for a leader: a cluster without a majority may never elect one,
-  // and a follower's status is still useful.
+  // With `any`, wait only briefly for a leader: a cluster without a quorum may never elect one, and
+  // a follower's status is still useful.
   const int64_t patience_ns =
       clock_->MonotonicNs() + std::min<int64_t>(options_.timeout_ms, 3000) * 1'000'000;
   while (true) {

@@ -15,8 +15,8 @@ namespace kiwi::ctl {
 
 // --- credentials ---
 
-// Returns the first that is set of `given`, the content of `file`, KIWI_CTL_PASSWORD and
-// REDISCLI_AUTH. Fails if the file cannot be read or is empty.
+// Returns the password from the first of these sources that is set: `given`, the content of `file`,
+// KIWI_CTL_PASSWORD, REDISCLI_AUTH. Fails if the file cannot be read or is empty.
 Result<std::string> FindPassword(const std::string& given, const std::string& file);
 
 // The values of --cacert, --cert, --key, --sni and --insecure.
@@ -55,8 +55,8 @@ struct ClusterClientOptions {
   std::vector<std::string> login_flags;  // The flags that set `connect`, except --password.
 };
 
-// Returns the start of a command line that reaches `nodes` as this run does, for advice that can be
-// pasted.
+// Returns the start of a kiwi-ctl command line that connects to `nodes` with this run's login
+// flags. Messages use it to suggest commands that the operator can paste.
 std::string CtlCommand(const ClusterClientOptions& options, const std::vector<Address>& nodes);
 // Returns a name such as "cluster 17 at 10.0.0.1:6379" from a reply to RAFT.STATUS.
 std::string NameCluster(const Value& status);
@@ -70,15 +70,16 @@ Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect
 // Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
-// Sends commands to a cluster, and retries with a growing pause until the timeout. A refused login
-// ends the attempts at once. Not thread-safe.
+// Sends commands to a cluster, and retries with backoff until the timeout. A refused login is not
+// retried. Not thread-safe.
 class ClusterClient {
  public:
   ClusterClient(const ClusterClientOptions& options, Clock* clock)
       : options_(options), clock_(clock) {}
 
-  // Binds later calls to the subject of a plan: the cluster and shard of this RAFT.STATUS or, if
-  // SendToAny has fetched it, the node that has answered.
+  // Restricts later calls to the cluster and shard of this RAFT.STATUS reply, so that a command
+  // goes to the cluster that the operator has confirmed. If SendToAny fetched the reply, later
+  // calls are also restricted to the node that sent it.
   void Pin(const Value& status);
   // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is
   // found within 3 s.

@@ -31,8 +31,8 @@ bool HasKeyNamed(const KeyIds& ids, const std::string& name) {
   return std::ranges::count(ids, name, KeyName) != 0;
 }
 
-// Opens a key file that has keys. Only `key create` makes a new file, so a mistyped path cannot
-// pass for a rotation.
+// Opens a key file, and fails if it is missing or empty. Only `key create` creates a file, so that
+// a mistyped path does not look like a successful rotation.
 Result<KeyFile> OpenFilledKeyFile(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(KeyFile file, KeyFile::Open(path));
   if (file.ids().empty())
@@ -95,8 +95,8 @@ Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   return ids;
 }
 
-// Returns the RAFT.STATUS of `options.nodes` and of all members that any of them knows, in all
-// shards, by address.
+// Returns the RAFT.STATUS of every node by address: those in `options.nodes`, and all members of
+// all shards that they know of.
 Result<std::map<std::string, Value>> AskAllNodes(const ClusterClientOptions& options,
                                                  Clock* clock) {
   std::vector<Member> wanted;

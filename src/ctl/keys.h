@@ -1,5 +1,5 @@
 // `kiwi-ctl key` and `rotate-key` (docs/guides/encryption.md). The functions that take a key file
-// list its keys when they succeed. All may be interrupted and repeated.
+// list its keys when they succeed. Each of them is safe to interrupt and run again.
 #pragma once
 
 #include <string>
@@ -20,10 +20,12 @@ struct KeyOptions {
 };
 
 Status CreateKeyFile(const KeyOptions& options);
-// Adds the named keys, or those of `from`, or else a new one.
+// Adds the keys in the file `from` if it is set, otherwise the key in `names`, and otherwise a
+// newly generated key.
 Status AddKeys(const KeyOptions& options);
-// Retires the named keys, or else all but the first. Fails unless all nodes of the clusters of
-// `clusters.nodes` answer, and neither they nor `keep_for` need one of these keys.
+// Retires the keys in `names`, or all but the first key if `names` is empty. Fails if any node of
+// the clusters at `clusters.nodes` is unreachable, or if a node or a path in `keep_for` still needs
+// one of the keys.
 Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& clusters, Clock* clock);
 Status ListKeyFile(const KeyOptions& options);
 

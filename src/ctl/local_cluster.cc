@@ -186,7 +186,7 @@ Status LayOut(LocalClusterOptions* options) {
 
 std::string RaftAddress(int port) { return "127.0.0.1:" + std::to_string(port + kRaftPortAbove); }
 
-// Returns the members of the cluster that has the node at `index`.
+// Returns the value of raft.initial-members for the node at `index`.
 std::string Members(const LocalClusterOptions& options, size_t index) {
   const size_t first = index - (index % options.nodes);
   std::string text;
@@ -298,7 +298,7 @@ std::string PasswordOf(const Node& node) {
   return loaded.ok() ? (*loaded)->GetText("requirepass") : std::string();
 }
 
-// Returns the options of a client of the cluster with this index.
+// Returns the client options for the shard with this index (0 in a cluster without shards).
 ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t index) {
   ClusterClientOptions cluster{.connect = options.connect};
   for (const int port : std::span(options.ports).subspan(index * options.nodes, options.nodes)) {
@@ -307,8 +307,8 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Returns RAFT.STATUS of the leader of `cluster` once it has one, or with `any` that of the first
-// node that answers.
+// Waits until `cluster` has a leader, and returns the leader's RAFT.STATUS. With `any`, returns the
+// status of the first node that answers instead.
 Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
                           bool any, const sigset_t& signals, std::vector<Node>* nodes,
                           Clock* clock) {
@@ -383,7 +383,7 @@ Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
 }
 
 // Adds a shard for each list of raft addresses in `others`. All shards get equal ranges of slots,
-// in their order. It continues where an interrupted call has stopped.
+// in their order. After an interruption, another call resumes the work.
 Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
   // Turn the balancer off, or it would give the empty shards slots of its own choice.

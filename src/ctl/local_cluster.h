@@ -16,7 +16,7 @@ struct LocalClusterOptions {
   std::string server;  // Path of kiwi-server.
   std::string dir = "kiwi-cluster";
   size_t shards = 0;  // 0 for a cluster without shards.
-  size_t nodes = 0;   // Per shard. With 0, `ports` decides, or else there are three.
+  size_t nodes = 0;   // Per shard. If 0, it follows from `ports`, or defaults to three.
   // Starts uninitialized nodes, which can become another shard of the cluster in `dir`.
   bool extra = false;
   // The client port of each node, or only the first of consecutive ports. A node's raft port is its

@@ -91,7 +91,8 @@ int Restore(const std::string& file, const std::string& dir, const Words& server
   return Fail("cannot start " + args[0]);
 }
 
-// An archive is valid at every moment, so a signal ends the archiver at once.
+// Runs the archiver. SIGINT and SIGTERM exit immediately, which is safe because the archive on disk
+// is consistent at all times.
 int Archive(const ArchiverOptions& options) {
   for (const int number : {SIGINT, SIGTERM}) std::signal(number, [](int) { _exit(0); });
   return RunOffline([&options] { return RunArchiver(options, &SystemClock()); });
@@ -253,8 +254,7 @@ const CLI::App* FindSubcommand(const CLI::App& command, const std::string& name)
   return found.empty() ? nullptr : found.front();
 }
 
-// Returns true if `word` is a flag of the command or of one below it, and the next word is its
-// value.
+// Returns true if `word` is a flag of `command` or of one of its subcommands, and takes a value.
 bool TakesValue(const CLI::App& command, const std::string& word) {
   if (const CLI::Option* const option = command.get_option_no_throw(word))
     return option->get_items_expected_max() > 0;
@@ -307,8 +307,8 @@ std::string FlagsOf(const CLI::App& command) {
   return flags;
 }
 
-// Appends the patterns and the cases of the completion script for `command`, whose name is `path`,
-// and those below it.
+// Appends the completion script's patterns and cases for `command` and its subcommands. `path` is
+// the full name of `command`, such as "kiwi-ctl shard".
 void DescribeForBash(const CLI::App& command, const std::string& path, std::string* patterns,
                      std::string* cases) {
   std::string names;
@@ -339,7 +339,7 @@ complete -o default -F _kiwi_ctl kiwi-ctl
                      patterns, cases, FlagsOf(root));
 }
 
-// Declares the flags of redis-cli for TLS, whose names begin with `prefix`.
+// Declares the same TLS flags as redis-cli, with `prefix` in front of each name.
 void AddTlsFlags(CLI::App* app, const std::string& prefix, TlsFlags* flags) {
   const auto add = [&](const char* name, std::string* value, const char* text, const char* help) {
     app->add_option(prefix + name, *value, help)->option_text(text)->take_last();
@@ -644,7 +644,7 @@ class CommandLine {
     return action();
   }
 
-  // Declares a subcommand that speaks to raft ports.
+  // Declares a subcommand that connects to raft ports.
   CLI::App* AddOnRaftPorts(const char* name, const char* description, Action run) {
     CLI::App* const command = Add(&app_, name, description, [this, act = std::move(run)] {
       raft_.cluster = connection_;
@@ -955,7 +955,7 @@ class CommandLine {
   CLI::App app_{"Operate a Kiwi cluster. kiwi-ctl finds the leader from any member.", "kiwi-ctl"};
   Action action_;
 
-  // Parsing fills these fields.
+  // The fields below are set by the parser.
   Words nodes_ = {"127.0.0.1:6379"};
   int timeout_s_ = 30;
   std::string password_;

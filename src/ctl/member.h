@@ -1,7 +1,7 @@
 // Connects to a server whose address another server has announced, and verifies who answers.
 //
 // An announced address is meant for clients. It may lead to a load balancer, to another member, or
-// from this machine to an unrelated server. A step that must reach one certain server therefore
+// from this machine to an unrelated server. A step that must reach one specific server therefore
 // connects through ConnectToMember. Any thread may call these functions.
 #pragma once
 
@@ -37,11 +37,11 @@ struct Member {
   bool connected = true;  // As seen by the server that lists this member.
 };
 
-// Returns the identity of the node that has given this reply to RAFT.STATUS.
+// Returns the identity of the node that sent this reply to RAFT.STATUS.
 ServerIdentity KiwiIdentity(const client::Value& raft_status);
 // Returns the member that `entry`, an element of "members" in a reply to RAFT.STATUS, describes.
 Member ListedMember(const client::Value& entry, const client::Value& raft_status);
-// Returns the members in a reply to RAFT.STATUS, without the node that has given it.
+// Returns the members in a reply to RAFT.STATUS, except the node that sent the reply.
 std::vector<Member> OtherMembers(const client::Value& raft_status);
 
 // Turns an error reply into kUnavailable if it is transient, and otherwise into kInvalidArgument.

@@ -1,5 +1,4 @@
-// Everything that kiwi-ctl shows or asks: text for people, JSON for programs, consent, and exit
-// codes.
+// All output of kiwi-ctl: text, JSON, confirmation prompts and exit codes.
 //
 // With --json, standard output holds only JSON objects, one per line, and the last one is the
 // result. All text goes to standard error then, even from code that ignores this file, so no
@@ -19,7 +18,7 @@ namespace kiwi::ctl {
 
 using Json = nlohmann::ordered_json;
 
-// Call it at most once, before any output and before threads start.
+// Turns on --json. Call it at most once, before any output and before threads start.
 void EnableJson();
 bool JsonEnabled();
 
@@ -39,9 +38,9 @@ void PrintLine(const std::string& line);
 // Writes to standard error, after the program's name.
 void PrintNote(std::string_view line);
 
-// Asks for consent to a step that deletes data or lowers redundancy. `plan` says what will happen
-// to which cluster, and is always shown. Succeeds if `yes` is set or the operator types yes at a
-// terminal; the error ends with `advice`.
+// Asks the operator to confirm a step that deletes data or lowers redundancy. `plan` says what will
+// happen to which cluster, and is always shown. Succeeds if `yes` is set or the operator types yes
+// at a terminal. Otherwise it returns an error that ends with `advice`.
 Status Confirm(const std::string& plan, bool yes,
                const std::string& advice = "add --yes to continue");
 

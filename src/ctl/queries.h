@@ -19,8 +19,8 @@ using Replies = std::vector<client::Value>;
 // Returns true if `reply` is an error with one of these codes.
 bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes);
 
-// A server, or a cluster, that answers idempotent commands: an implementation may send them twice.
-// Not thread-safe.
+// A server or a cluster to which commands can be sent. The commands must be idempotent, because an
+// implementation may send them twice. Not thread-safe.
 class Queryable {
  public:
   virtual ~Queryable() = default;
@@ -29,8 +29,8 @@ class Queryable {
   virtual Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) = 0;
   Result<client::Value> Ask(uint64_t db, const Command& command);
 
-  // Calls `visit` with each server that holds a part of the keys. INFO and SCAN cover only such a
-  // part.
+  // Calls `visit` with each server that holds a part of the keyspace, such as each shard. Use this
+  // for commands like INFO and SCAN, which cover only the server that runs them.
   using PartVisitor = std::function<Status(Queryable* part)>;
   virtual Status ForEachPart(const PartVisitor& visit) { return visit(this); }
   // Sends a command without keys to each part. An error reply becomes kInvalidArgument.

@@ -24,7 +24,7 @@ namespace {
 constexpr char kWarningsField[] = "warnings";
 constexpr char kFaultField[] = "fault";
 constexpr int64_t kLateMs = 5000;  // A member that is silent or lags this long counts as missing.
-constexpr int64_t kMemberTimeoutMs = 3000;  // A login may be delayed for a second.
+constexpr int64_t kMemberTimeoutMs = 3000;  // A server may delay a login by a second.
 
 // Returns the text of a value, or a dash if it is empty or -1, which means unknown.
 std::string Cell(const Value& value) {
@@ -179,8 +179,8 @@ std::string DescribeCluster(const Value& status) {
 
 namespace {
 
-// Exceeds the 3 s after which ClusterClient::Status gives up on the leader and returns a follower's
-// status.
+// How long to wait for a shard. This must exceed the 3 s after which ClusterClient::Status gives up
+// on the leader and returns a follower's status.
 constexpr int64_t kShardAnswerMs = 6000;
 
 // Returns the entry of RAFT.STATUS for a node, or an empty value.

@@ -12,11 +12,10 @@
 
 namespace kiwi::ctl {
 
-// Shows all shards, or with `local` only that of `options.nodes`. Returns the exit code for their
-// health:
-// - 0, healthy;
-// - kExitDegraded: all writes can commit, but a member is missing, lags or refuses clients;
-// - kExitFailed, down: some writes cannot commit, or no node answers.
+// Shows all shards, or with `local` only the shard of `options.nodes`. Returns the exit code:
+// - 0 if the cluster is healthy;
+// - kExitDegraded if all writes can commit, but a member is missing, lags or refuses clients;
+// - kExitFailed if some writes cannot commit, or no node answers.
 int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
 
 // Shows the log lines of a traced request as a tree, with a branch for each node of any shard.

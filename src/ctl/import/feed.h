@@ -1,4 +1,4 @@
-// A feed brings the keys of one source server to Kiwi, and then its changes.
+// A feed copies the keys of one source server to Kiwi, and then forwards its changes.
 //
 // There are two kinds. The replica feed reads the replication stream, and is used wherever the
 // source allows PSYNC. The scan feed needs only ordinary reads. The rest of an import is the same
@@ -20,7 +20,8 @@
 
 namespace kiwi::ctl {
 
-// How long a feed tries to reach its server, and how long once the operator has asked to stop.
+// How long a feed tries to reconnect to its server: normally, and after the operator has asked the
+// import to stop.
 inline constexpr int64_t kReconnectNs = 60'000'000'000;
 inline constexpr int64_t kReconnectAtStopNs = 2'000'000'000;
 // Interval between a feed's progress lines.
@@ -28,17 +29,17 @@ inline constexpr int64_t kFeedReportNs = 10'000'000'000;
 
 // The reason that the report gives for each write after a cutover.
 inline constexpr char kLateWrite[] = "the source has executed it after the cutover";
-// Returns the kAborted error for a server whose writes cannot be listed. `what` follows its
-// address.
+// Returns the kAborted error for a server whose writes cannot be listed. The message starts with
+// the server's address, followed by `what`.
 inline Status WritesUnknown(const Address& server, const std::string& what) {
   return {StatusCode::kAborted,
           server.ToString() + " " + what +
               ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
 }
 
-// Returns the kAborted error for a source that a feed has given up on. Even a closed port proves
-// nothing about the writes before it: the server may have dropped the link earlier, or only a
-// tunnel may have ended.
+// Returns the kAborted error for a source that a feed has given up on. Even a closed port does not
+// prove that Kiwi has all writes: the server may have dropped the link before it stopped, or the
+// port may belong to a tunnel that has closed.
 inline Status SourceLost(const Status& why) {
   return {StatusCode::kAborted, "the source cannot be reached, so Kiwi may lack its last writes: " +
                                     std::string(why.message())};
@@ -69,9 +70,9 @@ class Feed {
  public:
   virtual ~Feed() = default;
 
-  // Copies all keys, and passes the function libraries to the target's LibraryCopier.
-  // Calls `begin`, possibly several times, once the server has
-  // delivered data and before Kiwi changes.
+  // Copies all keys, and passes the function libraries to the target's LibraryCopier. Calls `begin`
+  // after the server has delivered data and before the first write to Kiwi. `begin` may be called
+  // several times.
   virtual Status Copy(FunctionRef<Status()> begin) = 0;
   // Forwards some changes, and waits up to wait_ms for more.
   virtual Status Step(int64_t wait_ms) = 0;

@@ -245,7 +245,7 @@ Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& 
       if (DownAfterMs(master) > kFailoverDelayMs) return {};
       return {StatusCode::kAborted, "it has returned during the cutover, so repeat that"};
     }
-    // DelayFailover could not tell such a value from its own addition.
+    // Refuse a value above 24 hours, which DelayFailover would mistake for its own delay.
     if (DownAfterMs(master) > kFailoverDelayMs) {
       return {StatusCode::kInvalidArgument,
               "down-after-milliseconds exceeds 24 hours; lower it, or undo an earlier cutover with "
@@ -305,7 +305,7 @@ std::string MemberKey(const Member& member) {
 // Keeps one process paused. Any thread may call the methods.
 class SourceFence::Guard {
  public:
-  // `address` names a run_id, and `info` is that process's reply to INFO.
+  // `address` identifies a process by its run_id, and `info` is that process's reply to INFO.
   Guard(const SourceFence* fence, const SourceAddress& address, const std::string& info,
         bool streamed)
       : fence_(fence),
@@ -492,8 +492,8 @@ Status SourceFence::SurveySentinels() {
   KIWI_RETURN_IF_ERROR(master.Ask({"CLIENT", "KILL", "ID", std::to_string(INT64_MAX)}).status());
   KIWI_RETURN_IF_ERROR(sentinels_.Find(master.address(), count));
   KIWI_RETURN_IF_ERROR(CheckSentinels());
-  return sentinels_.DelayFailover(
-      false);  // Changes nothing, but proves that SENTINEL SET is permitted.
+  // This changes nothing, but proves that SENTINEL SET is permitted.
+  return sentinels_.DelayFailover(false);
 }
 
 Status SourceFence::CheckSentinels() {
@@ -643,8 +643,8 @@ Status SourceFence::Recall() {
   return first;
 }
 
-// Outside cluster mode, a cutover records only one tree. A recorded server then stays in it unless
-// it is promoted.
+// Outside cluster mode, a cutover records only one replication tree, and a recorded server leaves
+// that tree only if it is promoted.
 bool SourceFence::IsOutsider(const Guard& guard) const {
   if (surveyed_ids_.contains(guard.run_id())) return false;
   const std::string info = guard.info();
@@ -688,8 +688,8 @@ Status SourceFence::Undo() {
   return {StatusCode::kNetwork, "cannot reach the Sentinels that " + record_.path() + " lists"};
 }
 
-// The record can be stale. Sentinels prove that it is, because Check refuses those that still have
-// the delay.
+// The record can be stale. If there are Sentinels, it must be, because Check fails while a Sentinel
+// still has the failover delay of an earlier Commit.
 bool SourceFence::HasEarlierCommit() const {
   return sentinels_.empty() &&
          std::ranges::any_of(guards_, [this](const std::unique_ptr<Guard>& guard) {

@@ -4,16 +4,15 @@
 // promoted: the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has two
 // stages.
 //
-// - Hold: the servers that take writes get a pause of a few seconds, which a thread renews. The
-// fence
-//   never lifts this pause, but lets it expire. So an error, a signal and kill -9 have the same
-//   effect, and a longer pause that somebody else has set stays in force.
-// - Commit: the Sentinels are told to wait 24 hours before a failover, and then all servers get a
-// pause as long.
+// - Hold pauses the servers that take writes for a few seconds, and a thread keeps renewing that
+//   pause. The fence never lifts this pause, but lets it expire. An error, a signal and kill -9
+//   therefore have the same effect, and a longer pause set by somebody else stays in force.
+// - Commit tells the Sentinels to wait 24 hours before a failover, and then pauses all servers for
+//   24 hours.
 //
 // Commit records each server and Sentinel in a local file before it changes them, and Undo erases
-// it from all such files. So Recall finds those that the master no longer lists, and knows which
-// ones it has missed.
+// it from all such files. This lets Recall find paused servers that the master no longer lists, and
+// notice when it cannot reach one of them.
 #pragma once
 
 #include <atomic>
@@ -46,13 +45,14 @@ class Sentinels {
   // Adds a Sentinel that watches the master under this name, unless it is known.
   void Add(const Member& member, const std::string& master_name);
   bool empty() const { return sentinels_.empty(); }
-  // Fails if a Sentinel names another master than the process `run_id`, is replacing it, or would
-  // do so during a pause. Warns of replicas whose run_id is not among `fenced`. With `delayed`,
-  // each Sentinel that answers must have the delay of DelayFailover.
+  // Fails if a Sentinel reports a master other than the process `run_id`, has started a failover,
+  // or would start one during a pause. Warns of replicas whose run_id is not among `fenced`. With
+  // `delayed`, each Sentinel that answers must have the delay of DelayFailover.
   Status Check(const std::string& run_id, const std::set<std::string>& fenced, bool delayed);
-  // Adds 24 hours to down-after-milliseconds, or subtracts them. Idempotent, and a later run can
-  // undo it without a record of the old value. Subtracts only once the Sentinel sees a healthy
-  // master, or the master has stopped. Returns kUnavailable if neither happens within 15 seconds.
+  // Adds 24 hours to down-after-milliseconds if `delay` is set, and otherwise subtracts them. This
+  // is idempotent, and a later run can undo it without knowing the old value. Subtracts only once
+  // the Sentinel sees a healthy master, or the master has stopped. Returns kUnavailable if neither
+  // happens within 15 seconds.
   Status DelayFailover(bool delay);
 
  private:
@@ -124,8 +124,8 @@ class SourceFence {
   Status Renew();
   // Fails unless the pause is in force everywhere, and no failover has begun since Survey.
   Status Check();
-  // Delays the Sentinels' failover by 24 hours, and pauses writes as long. After an error, call
-  // Undo.
+  // Delays the Sentinels' failover by 24 hours, and pauses writes for the same time. After an
+  // error, call Undo.
   Status Commit();
   // Lets the pause of Hold expire.
   void Release();
@@ -138,17 +138,17 @@ class SourceFence {
   // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed
   // replication tree.
   bool HasOutsiders() const;
-  // Excludes those servers from Undo, with a warning for each.
+  // Excludes the servers that HasOutsiders refers to from Undo, with a warning for each.
   void DropOutsiders();
   // Undoes Commit, even that of an earlier run, on all known servers and Sentinels. Returns the
-  // first error, after trying all. Returns kBusy, and changes nothing, if another import of this
-  // user keeps one of them paused.
+  // first error, after trying all. Returns kBusy, and changes nothing, if another import by the
+  // same OS user keeps one of them paused.
   Status Undo();
 
   // Returns true if a Commit on this machine has not been undone.
   bool recorded() const { return !record_.lines().empty(); }
-  // Returns true if such a Commit may still keep one of the known servers paused. Call this after
-  // Check.
+  // Returns true if an earlier Commit on this machine may still keep one of the known servers
+  // paused. Call this after Check.
   bool HasEarlierCommit() const;
   // Returns the addresses and run ids of all known servers.
   std::set<std::string> Names() const;
@@ -175,8 +175,8 @@ class SourceFence {
   std::vector<std::unique_ptr<Guard>> guards_;  // The first one guards the import's first source.
   std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by MemberKey.
   std::set<std::string> surveyed_ids_;  // The run_id of each server that the last Survey found.
-  std::set<std::string>
-      replica_ids_;  // The run_id of each server that was ever guarded as a replica.
+  // The run_id of each server that was ever guarded as a replica.
+  std::set<std::string> replica_ids_;
   Sentinels sentinels_;
 };
 

@@ -237,7 +237,7 @@ void HoldExpiry(int64_t now_ms, Command* command) {
   if (args.size() < 3) return;
   if (const auto* row = Find(kExpire, args[0]); row != nullptr) {
     Hold(now_ms, row->unit, &args[2]);
-    // Drops GT and LT. The source has checked them, and they could compare a held time with a real
+    // Drop GT and LT. The source has checked them, and they could compare a held time with a real
     // one.
     args = {"PEXPIREAT", std::move(args[1]), std::move(args[2])};
   } else if (row = Find(kExpireFields, args[0]); row != nullptr) {

@@ -339,7 +339,7 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
-  // A mistyped URL must not pass for a path, because errors would repeat its password.
+  // A mistyped URL must not be treated as a path, because errors would repeat its password.
   if (options.source.find_first_of(":@") != std::string::npos && !storage::Exists(options.source)) {
     KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
                           ParseSource(options.source, options.source_connect));

@@ -187,9 +187,9 @@ Command WholeValueRead(const std::string& type, const std::string& key) {
   return {};
 }
 
-// Reads the durations again while the server answers too slowly to tell when they began. `replies`
-// has the same number of replies for each key, of which PTTL's is the first. `asked_ms` is the Unix
-// time of their request.
+// Repeats PTTL, up to five times, if the reply was so slow that the remaining TTLs cannot be
+// converted accurately to Unix times. `replies` has the same number of replies for each key, and
+// the first of them is the reply to PTTL. `asked_ms` is the Unix time at which they were requested.
 Status RefreshDurations(Queryable* server, uint64_t db, const std::vector<std::string>& keys,
                         Clock* clock, int64_t asked_ms, Replies* replies) {
   constexpr int kAttempts = 5;
@@ -244,8 +244,8 @@ struct KeyToRead {
   KeyState* state;
 };
 
-// Builds DUMP payloads from ordinary reads. In the private methods, kInvalidArgument concerns only
-// one key.
+// Builds DUMP payloads from ordinary reads. If encoding a value fails with kInvalidArgument, only
+// that key is marked unreadable, and the others are still read.
 class PlainReader {
  public:
   PlainReader(Queryable* server, uint64_t db, int64_t now_ms)

@@ -11,7 +11,7 @@
 namespace kiwi::ctl {
 namespace {
 
-// Ends with a space, so that it is the prefix of a line of the record.
+// Returns the hash of a library followed by a space, which is how its lines in the record begin.
 std::string LibraryHash(const std::string& code) { return std::to_string(Checksum64(code)) + " "; }
 
 }  // namespace
@@ -124,7 +124,7 @@ Status LibraryCopier::Copy() {
   return status;
 }
 
-// Loads the old versions whose successors Kiwi has refused.
+// Reloads the old version of each deleted library whose new version Kiwi has refused.
 Status LibraryCopier::RestoreMissing(const Libraries& deleted) {
   KIWI_ASSIGN_OR_RETURN(const Libraries in_kiwi, FunctionLibraries(kiwi_, "Kiwi"));
   for (const auto& [name, code] : deleted) {
@@ -142,7 +142,8 @@ Status LibraryCopier::Load(const std::string& name, const std::string& code,
   const auto is_code = [hash = LibraryHash(code)](auto& line) { return line.starts_with(hash); };
   const bool was_copied = std::ranges::any_of(record_->lines(), is_code);
   if (!replaces && in_kiwi == code) {
-    // Keeps the source that has loaded this version from replacing it.
+    // Record that this source has the version too, so that an import from the source that first
+    // loaded it does not replace it.
     if (was_copied) record_->Add(LibraryHash(code) + source_);
     return {};
   }

@@ -11,15 +11,16 @@
 
 namespace kiwi::ctl {
 
-// Tracks the libraries of each server of the source; `server` is its index. Only Copy changes Kiwi.
-// It replaces or deletes only a version that an import has loaded and only this source has, or that
-// the operator has given up, and reports the others. Not thread-safe.
+// Tracks the function libraries of each source server; the `server` parameters are indexes into the
+// source's servers. Only Copy changes Kiwi. It replaces or deletes a library only if an import
+// loaded that version and no other source has it, or if the operator has agreed to overwrite it. It
+// reports all other conflicts. Not thread-safe.
 class LibraryCopier {
  public:
   LibraryCopier(Queryable* kiwi, ImportReport* report) : kiwi_(kiwi), report_(report) {}
 
-  // Reads the record of earlier imports. Call this first. With `same_source`, the libraries that
-  // they have loaded from `source` count as this import's.
+  // Reads the record of earlier imports. Call this first. With `same_source`, libraries that an
+  // earlier import loaded from `source` are treated as if this import had loaded them.
   void Open(const std::string& cluster_id, const std::string& source, bool same_source);
   // Lets Copy overwrite Kiwi's present libraries. Returns the newly affected names, which the
   // operator must confirm.
@@ -29,7 +30,7 @@ class LibraryCopier {
   // Keeps the libraries of earlier imports. Use this if the source's libraries are unknown.
   void Disown() { ours_.clear(); }
 
-  // The caller may change the result.
+  // Returns the libraries of one source server. The caller may modify them.
   Libraries& of(size_t server) { return servers_[server]; }
   Status Add(size_t server, const std::string& code);
   // Applies a FUNCTION command to the server's libraries, and calls Copy.
@@ -51,10 +52,10 @@ class LibraryCopier {
   Queryable* const kiwi_;
   ImportReport* const report_;
   std::string source_;
-  std::optional<StateFile>
-      record_;                      // One line for each loaded version and each source that has it.
-  std::set<std::string> ours_;      // Hashes.
-  std::set<std::string> given_up_;  // Code.
+  // The state file, with one line for each loaded version and each source that has it.
+  std::optional<StateFile> record_;
+  std::set<std::string> ours_;      // Hashes of the versions that belong to this source alone.
+  std::set<std::string> given_up_;  // Code of the versions that the operator allows overwriting.
   std::map<size_t, Libraries> servers_;
   Libraries handled_;  // The versions that were copied or reported.
   bool reloads_ = false;

@@ -70,8 +70,8 @@ class Pipeline final : public Queryable {
   // it.
   Status CheckDatabase(uint64_t db);
 
-  // Queues a request, whose database must have been checked. The caller pumps while the pipeline is
-  // full.
+  // Queues a request, whose database must have been checked. The caller must call Pump for as long
+  // as full() is true.
   void Push(Request request);
   // Returns true once enough requests are queued to be worth a call of Pump, so that small commands
   // share a write.

@@ -93,13 +93,12 @@ std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes) {
 
 namespace {
 
-// Removes the options of XADD and XTRIM that the source has already applied. Returns false for a
-// duplicate.
-// - LIMIT: the source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only a replica
-// accepts.
-//   The length already accounts for the limit.
-// - IDMP: the source replaces the id "*", unless the entry is a duplicate.
-// - KEEPREF: the default.
+// Removes the options of XADD and XTRIM that the source has already applied. Returns false if the
+// entry is a duplicate.
+// - LIMIT is removed. The source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only
+//   a replica accepts. The length already accounts for the limit.
+// - IDMP reveals duplicates: the source replaces the id "*" unless the entry is one.
+// - KEEPREF is removed, because it is the default.
 bool DropStreamOptions(Command* command) {
   Command& args = *command;
   bool idempotent = false;

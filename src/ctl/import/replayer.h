@@ -74,7 +74,7 @@ class Replayer {
  private:
   // Merges the command's slot into request_.
   void NoteSlot(const Command& command);
-  // Sends the commands of a request that no single shard can execute.
+  // Splits a request that no single shard can execute, and sends its commands separately.
   Status SendApart(const Pipeline::Request& request);
 
   ShardedPipeline* const pipeline_;

@@ -83,8 +83,8 @@ ServerLocks::ServerLocks(ImportReport* report) : report_(report) {
   file_.Reset(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600));
 }
 
-// Locks one byte of an empty file, at an offset derived from the run_id. The server's address plays
-// no part.
+// Locks one byte of an empty file, at an offset derived from the run_id. The lock is therefore the
+// same whichever address is used to reach the server.
 Status ServerLocks::Lock(const std::string& run_id, Purpose purpose) {
   struct flock range = {};
   range.l_type = purpose == Purpose::kPause ? F_RDLCK : F_WRLCK;

@@ -1,5 +1,5 @@
-// Accounts for an import: the report lists what has not arrived, and local files tell later imports
-// what has.
+// The bookkeeping of an import. ImportReport lists what could not be imported. Local state files
+// tell later imports what has been imported, and lock files keep concurrent imports apart.
 #pragma once
 
 #include <cstdint>
@@ -39,20 +39,21 @@ class ImportReport {
   uint64_t missing_ = 0;
 };
 
-// Excludes this user's other imports into the cluster until *lock is closed, or returns kBusy. Only
-// the holder may change Kiwi or the cluster's state files. I/O errors are warnings.
+// Locks out other imports into this cluster by the same OS user, until *lock is closed. Returns
+// kBusy if one is running. Only the holder may change Kiwi or the cluster's state files. I/O errors
+// are warnings.
 Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, ImportReport* report);
 
-// Prevents this user's --unpause from affecting servers that a running import pauses. Locks last as
-// long as the object, of which a process may have only one. I/O errors are warnings. Not
-// thread-safe.
+// Prevents an --unpause by the same OS user from affecting servers that a running import has
+// paused. The locks are held until the object is destroyed. A process may have only one such
+// object. I/O errors are warnings. Not thread-safe.
 class ServerLocks {
  public:
   enum class Purpose { kPause, kUnpause };
 
   explicit ServerLocks(ImportReport* report);
 
-  // Returns kBusy if another process has locked the server, unless both pause it.
+  // Returns kBusy if another process has locked the server, unless both locks are for kPause.
   Status Lock(const std::string& run_id, Purpose purpose);
 
  private:
@@ -93,7 +94,8 @@ class StateFile {
 class ImportJournal {
  public:
   using Id = uint64_t;
-  // Ignores the database, because MOVE, COPY and SWAPDB take keys to others.
+  // Hashes the key without its database number, because MOVE, COPY and SWAPDB take keys to other
+  // databases.
   static Id KeyId(std::string_view key);
 
   explicit ImportJournal(ImportReport* report) : report_(report) {}

@@ -49,7 +49,7 @@ uint64_t WriteCount(const std::string& mark) { return std::strtoull(mark.c_str()
 // Collects the names of changed keys from a server's keyspace notifications.
 class DirtyKeys {
  public:
-  // Subscribes unless subscribed already. A failure leaves heard() false.
+  // Subscribes unless subscribed already. If that fails, heard() stays false.
   void Subscribe(const SourceServer& server) {
     if (client_ != nullptr) return;
     Result<std::unique_ptr<Client>> client = server.Connect();

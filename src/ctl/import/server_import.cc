@@ -42,8 +42,8 @@ namespace {
 class Comparison {
  public:
   struct Options {
-    // Returns true if a key in Kiwi stems from the source, which must then have it too. If null,
-    // the comparison does not look at the keys that only Kiwi has.
+    // Returns true if a key in Kiwi came from the source, which must then have it too. If null, the
+    // comparison does not look at the keys that only Kiwi has.
     std::function<bool(const std::string& key)> is_imported;
     // Skips the keys that fail is_imported. They belong to other sources, and a shard would answer
     // MOVED.
@@ -222,16 +222,17 @@ class CutoverWatch {
         report_(report),
         clock_(clock) {}
 
-  // Returns once no application is connected to the source, or after one last look once `stop` is
-  // set. Without `wait`, it looks only once. Returns kAborted if the source may have taken writes
+  // Returns once no application is connected to the source, or after one last check once `stop` is
+  // set. Without `wait`, it checks only once. Returns kAborted if the source may have taken writes
   // that it cannot list.
   Status Run(bool wait, const std::atomic<bool>& stop);
 
  private:
-  // Describes the clients that have not moved yet, or returns an empty string.
+  // Checks all servers once. Returns a description of the clients that have not moved yet, or an
+  // empty string.
   Result<std::string> Look();
-  // Takes the result of a look at a server. Notes a failure that may pass in unwatched_, and
-  // returns kAborted for others.
+  // Handles the result of checking one server. A transient failure is stored in unwatched_, and any
+  // other failure is returned, normally as kAborted.
   Status NoteLook(const Address& server, const Status& status);
 
   SourceCluster* const source_;
@@ -241,7 +242,7 @@ class CutoverWatch {
   ImportReport* const report_;
   Clock* const clock_;
   std::map<Address, uint64_t> reported_changes_;
-  Status unwatched_;  // Why the last look was incomplete.
+  Status unwatched_;  // Why the last Look was incomplete.
 };
 
 constexpr auto kLookPeriod = std::chrono::milliseconds(250);
@@ -340,7 +341,7 @@ std::string AdviceWhenClose(const ImportOptions& options) {
 }
 
 Status CannotFence(const Status& why) {
-  // kAborted means that the source has changed, which leaves nothing to correct.
+  // Add no advice for kAborted: it means that the source has changed, not that it is misconfigured.
   if (why.ok() || why.code() == StatusCode::kAborted) return why;
   return {why.code(),
           fmt::format("cannot stop all writes to the source: {}. Correct that, or stop its "
@@ -377,7 +378,8 @@ class ServerImport {
   Status CheckIsMaster(const std::string& info) const;
   // Refuses a cutover unless the whole source can be fenced.
   Status CheckFence();
-  // Fails if a replica has left the source's replication tree. A cutover fences the others.
+  // Fails if a replica has left the source's replication tree. For a cutover, it also adds the
+  // remaining replicas to the fence.
   Status CheckReplicas();
   Status CheckUsers(const std::string& default_password);
   // Reports the users that the first master lacks and another one has.
@@ -406,7 +408,8 @@ class ServerImport {
   Status CheckNoWrites();
   // Fails if the source has taken a write, failed over or moved a slot since Pause.
   Status CheckPauseHeld();
-  // Pauses the source for 24 hours. Leaves it serving unless the short pause has held until then.
+  // Pauses the source for 24 hours. If the short pause has lapsed before that, it fails and lets
+  // the source take writes again.
   Status Commit();
 
   uint64_t Changes() const;
@@ -878,8 +881,8 @@ Status ServerImport::Commit() {
   }
   if (status.ok()) return status;
   fence_->Release();
-  if (Changes() != final_changes_)
-    (void)target_->End();  // The late writes may have brought held times.
+  // Late writes may have set held expiry times, so release them again.
+  if (Changes() != final_changes_) (void)target_->End();
   return status;
 }
 
@@ -920,7 +923,8 @@ Status ServerImport::Compare() {
   Comparison comparison(&source_, &target_->pipeline(), std::move(options), report_, clock_);
   const uint64_t missing = report_->missing();
   const Status status = comparison.Run();
-  // A source may forbid the reads altogether. Any other error leaves the result open.
+  // Only warn if the source forbids the reads altogether. After any other error, it is unknown
+  // whether the data match.
   if (status.code() == StatusCode::kInvalidArgument && !comparison.begun()) {
     report_->Warn("nothing was compared: " + std::string(status.message()));
     return {};

@@ -362,8 +362,8 @@ Result<std::vector<ListedNode>> ListNodes(SourceServer* server) {
   return ParseClusterNodes(reply.text);
 }
 
-// Returns a text that changes if slots move away from the server and back. `owner` is its master,
-// or itself.
+// Returns a text that changes if slots move away from the server and back. `owner` is the server's
+// master, or the server itself if it is a master.
 Result<std::string> ReadSlotEpoch(SourceServer* server, const ListedNode& owner, bool is_kiwi) {
   if (!is_kiwi) return owner.epoch;
   // Kiwi's config epoch is its term, so use the name of its newest migration.

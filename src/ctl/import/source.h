@@ -52,8 +52,8 @@ class SourceServer final : public Queryable {
   // Connects if necessary. Returns kNetwork if the server cannot be reached, and kUnavailable if it
   // keeps loading, running a script or waiting for a leader.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Returns a connection for the caller's own use. Hands over that of AskAll if there is one, so
-  // that a plain import needs only one connection.
+  // Returns a connection for the caller's own use. Hands over the connection that AskAll uses if
+  // there is one, so that a plain import needs only one connection.
   Result<std::unique_ptr<client::Client>> TakeConnection();
   // Lets the next call connect again if the server has closed the idle connection for its
   // `timeout`. That may reach another process, so do not call this in the middle of a scan.
@@ -66,8 +66,8 @@ class SourceServer final : public Queryable {
   // connections must reach the same node.
   Result<std::string> RecognizeKiwi();
   bool is_kiwi() const { return is_kiwi_; }
-  // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it
-  // cannot.
+  // Waits until this Kiwi node has applied every write that its cluster has acknowledged. Returns
+  // kUnavailable if it cannot.
   Status AwaitCluster();
   // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is
   // a replica.
@@ -94,8 +94,8 @@ class SourceServer final : public Queryable {
 // omits replicas of replicas, forgets a replica that disconnects, and keeps one whose link has died
 // silently.
 //
-// A thread for each server reads its list once a second, so a server that hangs hides no other.
-// Only one thread may call the methods.
+// A thread for each server reads its list once a second, so one server that hangs does not delay
+// the others. Only one thread may call the methods.
 class ReplicaTracker {
  public:
   ReplicaTracker() = default;
@@ -159,8 +159,8 @@ class SourceCluster final : public Queryable {
   // Replaces the named server by the masters that have slots, unless it has all keys itself. Call
   // this once, for a server in cluster mode.
   Status FindMasters(bool is_kiwi);
-  // Fails if a slot is migrating, is not served, or has another master or epoch than at first. The
-  // streams of two masters have no common order, so a key that has moved may be missing.
+  // Fails if a slot is migrating, is not served, or has changed its master or epoch since the first
+  // call. The streams of two masters have no common order, so a key that has moved may be missing.
   Status CheckUnchanged();
 
   std::deque<SourceServer>& servers() { return servers_; }

@@ -56,7 +56,8 @@ Status KeyLoader::Add(rdb::FileEntry entry) {
   }
   entry.value = rdb::SealPayload(std::move(entry.value));
   if (!options_.replace_keys && journal_->MayHaveHad(entry.key)) {
-    // The record may be in another source's journal, which ends with that source's import.
+    // Record the key for this source too. It may be listed only in another source's journal, which
+    // is deleted when that source's import finishes.
     journal_->Add(ImportJournal::KeyId(entry.key));
     NoteExisting(entry.db, std::move(entry.key),
                  {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
@@ -106,8 +107,8 @@ Status KeyLoader::Flush() {
   return CompareExisting();
 }
 
-// Holds the times of the keys that are equal in Kiwi, because the source may extend them too late
-// for Kiwi.
+// Holds the expiry times of existing keys that equal the source's. Otherwise a key could expire in
+// Kiwi before a command that extends its TTL arrives (held_expiry.h).
 Status KeyLoader::HoldEqual(uint64_t db, const Existing& existing) {
   std::vector<std::string> keys;
   std::vector<const KeyState*> wanted;
@@ -133,7 +134,8 @@ Status KeyLoader::CompareExisting() {
   for (const auto& [db, existing] : std::exchange(existing_, {})) {
     if (options_.hold_expiry) KIWI_RETURN_IF_ERROR(HoldEqual(db, existing));
     KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, existing.keys));
-    // While commands follow, what expires soon matters too, because the source may renew it.
+    // If commands will be replayed, also compare keys that are about to expire, because the source
+    // may still extend their TTL.
     const int64_t now_ms = options_.hold_expiry ? 0 : clock_->WallMs();
     for (size_t i = 0; i < found.size(); ++i) {
       const std::string difference = Difference(existing.wanted[i], found[i], now_ms);
@@ -246,8 +248,8 @@ bool ImportTarget::NeedsPassword(const std::string& password) const {
   });
 }
 
-// Records the cluster id, and the fingerprint and the followers of a shard, only once although
-// ForEachPart may visit it twice.
+// Records the cluster id, and the shard's fingerprint and followers. ForEachPart may visit a shard
+// twice, so a second call for the same shard does nothing.
 Status ImportTarget::NoteMembers(Queryable* shard) {
   KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
   if (status.error)
@@ -331,8 +333,9 @@ void ImportTarget::RecordMigration(const std::set<std::string>& names) {
 }
 
 void ImportTarget::Finish() {
-  // A merge cannot use --flush after a rehearsal, so only the journal reveals the keys that the
-  // source deletes later.
+  // Keep the journal after a trial run with --only-this-node. The real import cannot use --flush
+  // when it merges several sources, so it needs the journal to find the keys that the source has
+  // deleted since.
   const bool may_merge_later = options_.only_this_node && needs_.is_server && !needs_.replays;
   if (begun_ && report_->missing() == 0 && !may_merge_later) journal_.Finish();
   lock_.Reset();

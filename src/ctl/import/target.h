@@ -29,9 +29,8 @@ std::string EntryName(const rdb::FileEntry& entry);
 // Restores keys in Kiwi.
 //
 // Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it
-// restore a key that an earlier import has brought, because a client may have deleted it since.
-// Both kinds count as imported if they equal the entry, and are reported otherwise. Not
-// thread-safe.
+// restore a key that an earlier import has copied, because a client may have deleted it since. Both
+// kinds count as imported if they equal the entry, and are reported otherwise. Not thread-safe.
 class KeyLoader {
  public:
   struct Options {
@@ -41,7 +40,7 @@ class KeyLoader {
   struct Counts {
     std::map<uint64_t, uint64_t> keys;  // Imported keys by database.
     uint64_t expired = 0;
-    uint64_t conflicts = 0;  // Keys that Kiwi has kept in another state.
+    uint64_t conflicts = 0;  // Keys that differ in Kiwi, and were not overwritten.
 
     uint64_t AllKeys() const;
   };
@@ -83,7 +82,7 @@ class KeyLoader {
 
 // A source's requirements of the cluster, as far as they are known in advance.
 struct ImportNeeds {
-  std::string source;      // Its name in the state files, without a password.
+  std::string source;      // The source's name in the state files, without a password.
   bool is_server = false;  // Unlike an address, a path may stand for other data each time.
   std::set<uint64_t> databases;
   uint64_t keys = 0;
@@ -91,8 +90,8 @@ struct ImportNeeds {
   bool replays = false;  // Commands follow the keys.
 };
 
-// Call Connect, Check and Begin in this order, then add data, and finally call End. Not
-// thread-safe.
+// The cluster that receives an import. Call Connect, Check and Begin in this order, then add data,
+// and finally call End. Not thread-safe.
 class ImportTarget {
  public:
   // The import ends early once *stop is set.
@@ -110,10 +109,9 @@ class ImportTarget {
   // that does not answer is skipped; kMismatch means that another server answers in its place. Call
   // this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
-  // Fails if a migration to this cluster has finished, because clients may have written there
-  // since. Only
-  // --only-this-node may add another source. `names` are the known names of the source. Call this
-  // after Connect.
+  // Fails if a migration to this cluster has already finished, because clients may have written to
+  // it since. The exception is an import with --only-this-node that adds another source. `names`
+  // are the known names of the source. Call this after Connect.
   Status CheckNotMigrated(const std::set<std::string>& names) const;
   // Makes CheckNotMigrated fail in later imports on this machine.
   void RecordMigration(const std::set<std::string>& names);
@@ -125,8 +123,8 @@ class ImportTarget {
   // Flushes the cluster if that was asked for, and may ask again if keys or libraries have come
   // since Check.
   Status Begin();
-  // A library counts for the server of the newest replayer, and reaches Kiwi with the next
-  // LibraryCopier::Copy.
+  // Adds a key or a function library. A library is attributed to the server of the newest replayer,
+  // and is sent to Kiwi by the next LibraryCopier::Copy.
   Status Add(rdb::FileEntry entry);
   Status Add(Command command);
   // Waits until the cluster has answered everything.
@@ -176,8 +174,8 @@ class ImportTarget {
   ImportReport* const report_;
   Clock* const clock_;
   const int64_t begin_ns_;
-  storage::Descriptor
-      lock_;  // Declared first, so that it outlasts the writes of the members below.
+  // Declared before the members below, so that the lock is still held during their last writes.
+  storage::Descriptor lock_;
   ImportJournal journal_;
   ShardedPipeline pipeline_;
   KeyLoader loader_;

@@ -167,7 +167,8 @@ std::string UserCopier::PendingLine(const std::string& name) const {
   return kPendingPrefix + name + " (" + options_.source_name + ")";
 }
 
-// An import can follow for days, so the operator may have changed users in Kiwi meanwhile.
+// Reads Kiwi's users again. An import can run for days, so the operator may have changed them
+// meanwhile.
 Status UserCopier::ListKiwi() {
   KIWI_ASSIGN_OR_RETURN(const Value list, kiwi_->Ask(0, {"ACL", "LIST"}));
   if (!list.list) return {StatusCode::kInvalidArgument, "Kiwi refuses ACL LIST: " + list.text};
@@ -293,8 +294,8 @@ void ReportPendingUsers(StateFile record, ImportReport* report) {
 }
 
 bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
-  // The record never decides whether `default` is copied: one that is older than the cluster would
-  // leave that user without a password.
+  // Do not let the record decide whether `default` is copied. A record that is older than the
+  // cluster would leave that user without a password.
   if (name == kDefaultUser) {
     if (!NeedsNoPassword(rules) || IsUnrestricted(before_[name])) return false;
     const bool is_new = rules != before_[name] && Recorded(UserVersion(name, rules)).empty();
@@ -319,9 +320,10 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
   return true;
 }
 
-// Describes what the source has revoked from a kept user that an import once copied, and records
-// its present grants. The record holds every grant that the source has had, and the copied
-// restrictions that it still has. So changes made only in Kiwi are not reported.
+// For a user that an import once copied and that Kiwi now keeps (IsKept), describes the rights that
+// the source has revoked since, and records the current grants. The record holds every grant that
+// the source has had, and the copied restrictions that it still has. So changes made only in Kiwi
+// are not reported.
 std::string UserCopier::FindRevoked(const std::string& name, const Rules& rules) {
   if (Recorded(name + " ").empty()) return {};
   std::string revoked;
@@ -400,7 +402,7 @@ Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
 }
 
 // Records the restrictions that Kiwi cannot express as if they were copied, so that FindRevoked
-// does not ask for them.
+// does not report them as missing.
 Status UserCopier::RecordUnknownRules(const std::string& name, const Rules& rules) {
   if (Recorded(name + " ").empty()) return {};
   KIWI_ASSIGN_OR_RETURN(const Rules known, WithoutUnknownCommands(kiwi_, rules, report_));

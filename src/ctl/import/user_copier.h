@@ -12,8 +12,8 @@
 
 namespace kiwi::ctl {
 
-// Never removes a password: Kiwi keeps its `default` user and the import's own user if they have
-// one, and no other user becomes `nopass`. Not thread-safe.
+// The copier never removes password protection: Kiwi keeps its `default` user and the import's own
+// user if they have one, and no other user becomes `nopass`. Not thread-safe.
 class UserCopier {
  public:
   struct Options {
@@ -72,7 +72,7 @@ class UserCopier {
   // Returns the lines of record_ that start with `prefix`.
   std::vector<std::string> Recorded(const std::string& prefix) const;
   bool IsFromSource(const std::string& line) const;
-  // Returns true if another source has this user too, and may not be overruled.
+  // Returns true if another source has this user too, and this import may not overwrite it.
   bool IsShared(const std::string& name) const;
 
   Queryable* const source_;

@@ -325,7 +325,7 @@ class TextSearch {
   void AddLibrary(std::string_view text);
 
   const std::string word_;
-  // Only the programs that contain the word, in lower case.
+  // The scripts and libraries that contain the word. Library texts are stored in lower case.
   std::set<std::string> script_shas_;
   std::set<std::string> library_texts_;
 };
@@ -610,8 +610,8 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
   const auto files =
       storage::WithEncryption(std::move(stored), source.keys, storage::kBackupBinding);
   const std::string rebuilt = scratch->path() + "/" + keyspace::kCheckpointName;
-  KIWI_RETURN_IF_ERROR(
-      storage::NewFile(backup).Create());  // A wrong path fails before the long work.
+  // Try to create the output file now, so that a wrong path fails before the slow rebuild.
+  KIWI_RETURN_IF_ERROR(storage::NewFile(backup).Create());
 
   KIWI_ASSIGN_OR_RETURN(std::string left_out,
                         RebuildSource(source, drop_unloadable_keys, files.get()));

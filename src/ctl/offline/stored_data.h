@@ -53,7 +53,7 @@ class ScratchDir {
 // The input of an offline command.
 struct OfflineSource {
   std::string path;     // A data directory, a backup or an archive.
-  std::string log_dir;  // Empty for the place where the node last had its log.
+  std::string log_dir;  // If empty, the directory in which the node last kept its log.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 
   bool IsDirectory() const;
@@ -106,7 +106,7 @@ Status CheckLogContinues(const raft::LogReader& log, raft::LogIndex applied_inde
 inline constexpr std::string_view kSalvageRecord = "salvage";
 
 struct StoredCheckpoint {
-  std::unique_ptr<ScratchDir> copy;  // Null unless a database holds the checkpoint.
+  std::unique_ptr<ScratchDir> copy;  // Null unless the checkpoint is stored in a database.
   std::unique_ptr<keyspace::CheckpointFile> file;
   datadir::CheckpointHost host;
 };

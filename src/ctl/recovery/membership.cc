@@ -106,7 +106,7 @@ std::string NameListed(const Value& member) {
                      member["address"].text);
 }
 
-// Says how many more failures the cluster survives while `leaving` does not vote.
+// Describes how many more failures the cluster can tolerate without the vote of `leaving`.
 std::string DescribeMargin(const Value& status, const Value& leaving) {
   const auto stays_up = [&leaving](const Value& member) {
     return &member != &leaving && Votes(member) && member["connected"].text == "yes";
@@ -241,8 +241,8 @@ Preview PreviewPromote(const Value& status, const std::vector<std::string>& args
                               NameListed(*member), NameShard(status))};
 }
 
-// Needs no consent for an id that is not a member: the server ignores a removed id, and refuses an
-// unused one.
+// An id that is not a member needs no confirmation: the server ignores the id of a removed member,
+// and refuses one that was never used.
 Preview PreviewRemove(const Value& status, const std::vector<std::string>& args) {
   const Value* const member = FindListed(status, "id", args[0]);
   if (member == nullptr) return {};

@@ -26,8 +26,8 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
 
 // The expected effect of a command. If both fields are empty, the command is sent without asking.
 struct Preview {
-  std::string done;  // Set if an earlier run has done the work.
-  std::string loss;  // Set if the command needs consent. Names the cluster.
+  std::string done;  // If set, the work is already done, and this message is printed.
+  std::string loss;  // If set, the operator must confirm this text. It names the cluster.
 };
 
 // The Preview functions take the RAFT.STATUS of the node that will get the command, and the

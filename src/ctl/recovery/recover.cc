@@ -67,7 +67,7 @@ class Sources {
 
   // All files belong to one cluster, and to different shards.
   const std::vector<SourceFile>& files() const { return files_; }
-  // Returns true if the backups come from another cluster than the one that `group` belongs to.
+  // Returns true if the backups come from a different cluster than the one that `group` belongs to.
   bool IsForeign(const raft::Membership& group) const;
 
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
@@ -87,8 +87,8 @@ class Sources {
   const RecoverOptions* options_;
   std::unique_ptr<ScratchDir> scratch_;
   std::vector<SourceFile> files_;
-  std::map<shards::ShardId, SourceFile>
-      ends_;       // The archives replayed to their ends, filled on demand.
+  // Each shard's archive, replayed to its end. Filled on demand.
+  std::map<shards::ShardId, SourceFile> ends_;
   int saved_ = 0;  // Numbers the files in scratch_.
 };
 
@@ -264,8 +264,8 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   const Part& first = parts.front();
   KIWI_ASSIGN_OR_RETURN(Image image, Load(first.path, first.keep_ttl));
   if (IsForeign(group)) image.ForgetShard();
-  image.keyspace().records().Remove(
-      commands::kShardRecord);  // A command of the bootstrap record sets it.
+  // Remove the old shard state. A command in the bootstrap record sets the new one.
+  image.keyspace().records().Remove(commands::kShardRecord);
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
   for (const Part& part : std::span(parts).subspan(1)) {
     if (part.slots.empty()) continue;
@@ -328,7 +328,7 @@ std::string NameNode(const raft::Member& member) {
   return member.raft_port == 0 ? id : id + " at " + identity::AddressOf(member).ToString();
 }
 
-// For a shard that needs no recovery, prints the milder steps that repair its nodes.
+// For a shard that needs no recovery, prints advice on how to repair its nodes individually.
 void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   const auto advise = [](const std::string& line) { Print(line + "\n", Listed("advice", line)); };
   const auto leader = std::ranges::find_if(group.nodes, [](const identity::Surveyed& node) {
@@ -377,7 +377,7 @@ bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if an earlier recovery has fenced the group's disks, and the cluster that it started
+// Returns true if an earlier recovery has fenced the shard's disks, and the cluster that it started
 // may be running on nodes that do not answer.
 bool MayHaveContinued(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
@@ -514,7 +514,8 @@ class Recovery {
     return shards;
   }
 
-  // Returns true if the operator has named a disk or a backup of the group's cluster.
+  // Returns true if the operator has named a node or a backup of the cluster that this shard
+  // belongs to.
   bool NamesCluster(const Group& group) const {
     const auto has_disk = [this](const Address& at) { return cluster_.HasDiskAt(at); };
     return std::ranges::any_of(access_.addresses, has_disk) ||
@@ -857,8 +858,8 @@ class Recovery {
     for (const identity::Surveyed& node : plan.initial_members)
       KIWI_RETURN_IF_ERROR(check_restart(node));
     KIWI_RETURN_IF_ERROR(Prepare(job, plan));
-    return check_restart(
-        plan.initial_members.front());  // The staged file may have filled its disk.
+    // Check the donor again, because the staged file may have filled its disk.
+    return check_restart(plan.initial_members.front());
   }
 
   Status CarryOut(std::vector<Job>& jobs) {
@@ -915,7 +916,8 @@ class Recovery {
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
     const bool foreign = sources_.IsForeign(job.group());
     logged.clear();
-    // The functions of another cluster's backup stay, and its users are added.
+    // When a backup of another cluster is restored, its functions are kept, and its users are added
+    // to the existing ones.
     if (job.start && job.start->users.version != 0 && !(first && foreign))
       logged.push_back(
           commands::MakeSharedCopyCommand(job.start->users.version, job.start->users.state));
@@ -981,7 +983,7 @@ class Recovery {
   const std::string password_;  // Empty unless it is to be set.
   std::vector<ShardId> lost_;   // Shards that need not answer.
   ClusterSurvey cluster_;
-  shards::SlotSet planned_;               // The slots whose keys the plan is about.
+  shards::SlotSet planned_;               // The slots that the plan covers.
   ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
   std::string facts_;                     // The input of the plan's hash.
 };

@@ -1,6 +1,6 @@
-// `kiwi-ctl recover` (docs/operations.md, "Disaster recovery"). It plans, asks for consent, and
-// carries out raft/identity/recovery.h for each shard that needs it. It keeps no state, so a second
-// run after an interruption simply plans again.
+// `kiwi-ctl recover` (docs/operations.md, "Disaster recovery"). It makes a plan, asks the operator
+// to confirm it, and runs the procedure of raft/identity/recovery.h for each shard that needs it.
+// It keeps no state, so a second run after an interruption simply plans again.
 #pragma once
 
 #include <cstdint>

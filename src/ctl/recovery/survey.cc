@@ -203,7 +203,7 @@ class Surveyor {
  public:
   explicit Surveyor(identity::Nodes* nodes) : nodes_(*nodes) {}
 
-  // Surveys the groups of these nodes.
+  // Surveys the shards that these nodes belong to.
   Status Begin(const Addresses& addresses) {
     for (const Address& address : addresses) {
       if (IsPlaced(address) || HasSurveyed(uninitialized_, address)) continue;
@@ -268,8 +268,8 @@ class Surveyor {
     return {};
   }
 
-  // Surveys the shards in the newest known directory. These may have a newer one, so it repeats
-  // until no node is new.
+  // Surveys the shards in the newest known directory. Those shards may have an even newer
+  // directory, so this repeats until it finds no new node.
   void FollowDirectory() {
     for (bool grown = true; std::exchange(grown, false);) {
       std::vector<shards::ShardState> states;
@@ -352,8 +352,8 @@ class Surveyor {
   identity::Nodes& nodes_;
   uint64_t cluster_id_ = 0;
   ClusterSurvey cluster_;
-  std::vector<Surveyed>
-      uninitialized_;  // Nodes that are uninitialized or silent, and know no member.
+  // Nodes that are uninitialized or unreachable, and did not lead to any member of a cluster.
+  std::vector<Surveyed> uninitialized_;
 };
 
 }  // namespace

@@ -1,7 +1,7 @@
 // Reaches nodes on their raft ports, and finds the nodes of all shards and what they know.
 //
-// A raft port needs the raft secret, and no password. A node without a raft port takes the same
-// requests on its client port.
+// A connection to a raft port authenticates with the raft secret instead of a password. A node
+// without a raft port accepts the same requests on its client port.
 #pragma once
 
 #include <cstdint>
@@ -40,7 +40,7 @@ struct RaftAccess {
 // `options` must outlive the result, which reads the password from them at each login.
 Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options);
 
-// Returns true if the node has its group's data, and follows a leader.
+// Returns true if the node has its shard's data, and follows a leader.
 bool IsInService(const identity::NodeView& node);
 // Repeats `attempt` while it returns kBusy, for at most `timeout_ms`. Returns its last result.
 Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt);
@@ -89,10 +89,11 @@ struct ClusterSurvey {
   bool HasDiskAt(const Address& address) const;
 };
 
-// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are
-// uninitialized, they stand in for the cluster of `files`, unless it still runs elsewhere.
-// Uninitialized nodes that no shard expects go to `newcomers_shard`, or else to the only shard.
-// Returns kBusy if no node answers.
+// Surveys the nodes at `addresses`, and all shards that they know of. If all of those nodes are
+// uninitialized, they are treated as replacements for the cluster that `files` were taken from,
+// unless that cluster is still running elsewhere. Uninitialized nodes that no shard lists are
+// assigned to `newcomers_shard`, or to the only shard if there is just one. Returns kBusy if no
+// node answers.
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
                                     std::span<const SourceFile> files,
                                     shards::ShardId newcomers_shard);
@@ -105,9 +106,9 @@ Survivor FindSurvivor(std::span<const identity::Surveyed> initial_members);
 // node with the id `donor` wins a tie.
 const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
-// Plans the shard state with which the recovered `group` begins. That state includes the newest
-// functions, settings and users of any intact node. Returns nullopt without shards, and fails like
-// shards::PlanGeneration.
+// Plans the shard state with which the recovered shard (`group`) starts. That state includes the
+// newest functions, settings and users of any intact node. Returns nullopt without shards, and
+// fails like shards::PlanGeneration.
 Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost);

@@ -267,8 +267,8 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 
 namespace {
 
-// Limits how often FollowPlan plans again. It can be high, because a new plan is needed only after
-// the balancer or another client has moved slots, which is progress too.
+// The maximum number of plans that FollowPlan fetches. A high limit is safe, because a new plan is
+// needed only after the balancer or another client has moved slots, which is also progress.
 constexpr int kPlansMax = 1000;
 
 struct PlannedMove {
@@ -451,8 +451,8 @@ Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run,
   const Shard* const shard = topology.Find(id);
   Report({{"shard", id}});
   if (shard == nullptr) {
-    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts a removed one and refuses
-    // an unused one.
+    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts the id of a removed shard,
+    // and refuses one that was never used.
     KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
     PrintLine(fmt::format("Shard {} is removed already.", id));
     return {};

@@ -36,7 +36,7 @@ class DirectoryClient {
   Result<Value> Send(const Shard& shard, const std::vector<std::string>& command);
 
   Result<Topology> Read();
-  // Makes a shard of the nodes with these raft addresses, and returns its number.
+  // Creates a shard from the nodes with these raft addresses, and returns its number.
   Result<shards::ShardId> AddShard(std::vector<std::string> nodes);
   // Polls the topology until `reached` holds for it, and returns it. A migration may take any time,
   // so this gives up only when a shard has been down for the timeout.
@@ -80,8 +80,8 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 // Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it
 // changes nothing.
 
-// Makes a shard of the uninitialized nodes with these raft addresses, unless they are one, and
-// waits until it serves. With `rebalance`, it then moves slots there.
+// Creates a shard from the uninitialized nodes with these raft addresses, unless they already form
+// one, and waits until it serves. With `rebalance`, it then moves slots to the new shard.
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run);
 
