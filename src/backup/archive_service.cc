@@ -13,6 +13,7 @@
 #include "base/build.h"
 #include "base/log.h"
 #include "datadir/small_file.h"
+#include "request/engine.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {

@@ -10,7 +10,14 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "request/engine.h"
+#include "raft/core/types.h"
+
+namespace kiwi::request {
+class Engine;
+}
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::backup {
 

@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "datadir/identity.h"
+#include "request/engine.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {

@@ -14,11 +14,15 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
+#include "datadir/options.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/lazy_free.h"
 #include "raft/core/types.h"
 #include "raft/node/state_machine.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::backup {
 

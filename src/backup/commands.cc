@@ -13,6 +13,7 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "request/engine.h"
 #include "request/thread_state.h"
 
 namespace kiwi::commands {

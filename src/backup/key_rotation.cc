@@ -8,6 +8,7 @@
 
 #include "base/log.h"
 #include "datadir/scrubber.h"
+#include "request/engine.h"
 
 namespace kiwi::backup {
 namespace {

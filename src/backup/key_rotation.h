@@ -7,7 +7,10 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "base/thread.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::backup {
 

@@ -7,6 +7,7 @@
 #include "datadir/data_label.h"
 #include "datadir/identity.h"
 #include "datadir/small_file.h"
+#include "raft/node/node.h"
 #include "storage/crypt/sealed_files.h"
 
 namespace kiwi::datadir {

@@ -19,8 +19,11 @@
 #include "datadir/options.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/log/durable_log.h"
-#include "raft/node/node.h"
 #include "storage/crypt/keyring.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::datadir {
 

@@ -8,6 +8,7 @@
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
 #include "monitoring/services.h"
+#include "raft/node/node.h"
 #include "request/stats.h"
 
 namespace kiwi::monitoring {

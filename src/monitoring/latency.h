@@ -16,7 +16,10 @@
 
 #include "base/log.h"
 #include "base/mutex.h"
-#include "raft/node/node.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::monitoring {
 

@@ -15,6 +15,7 @@
 #include "net/handshaker.h"
 #include "net/listener.h"
 #include "net/loop.h"
+#include "raft/node/node.h"
 
 namespace kiwi::monitoring {
 
@@ -144,8 +145,6 @@ void HttpsGateway::Serve(const net::Socket& socket) {
 // --- MetricsService ---
 
 namespace {
-
-using HttpAnswer;
 
 size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
   return static_cast<size_t>(std::max<int64_t>(1, retention_s * 1000 / interval_ms));

@@ -38,13 +38,7 @@ struct Services {
   // including those of this folder.
   Services(const MetricsOptions& options, const MetricsService::Sources& sources,
            request::CommandRecorder* recorder, std::string log_dir,
-           std::function<void(metrics::Report&)> add_stats)
-      : registry(std::move(add_stats)),
-        slow_calls(recorder, &command_logs, &latency, sources.local.clock),
-        stall_watch(&sources.local.node(), &latency, std::move(log_dir),
-                    sources.local.cluster != nullptr),
-        memory(&sources.local.engine->keyspace()),
-        metrics(options, sources, &registry) {}
+           std::function<void(metrics::Report&)> add_stats);
 
   metrics::Registry registry;
   CommandLogs command_logs;

@@ -28,7 +28,6 @@
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
-#include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"

@@ -9,6 +9,7 @@
 #include "commands/acl/users.h"
 #include "commands/shared_state.h"
 #include "net/resp/reply_check.h"
+#include "raft/node/node.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
 

@@ -15,7 +15,11 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "raft/node/entry_codec.h"
-#include "raft/node/node.h"
+#include "raft/node/proposal.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::request {
 

@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/thresholds.h"
 #include "keyspace/uploads.h"
+#include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_kind.h"
 #include "request/once.h"

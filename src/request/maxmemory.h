@@ -22,10 +22,13 @@
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "keyspace/keyspace.h"
-#include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/internal_write.h"
 #include "request/stats.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::request {
 

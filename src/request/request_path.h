@@ -5,6 +5,7 @@
 #include <functional>
 #include <utility>
 
+#include "raft/node/node.h"
 #include "request/admission.h"
 #include "request/blocking.h"
 #include "request/command_recorder.h"

@@ -11,6 +11,7 @@
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/script_host.h"
+#include "request/admission.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
 

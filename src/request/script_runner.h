@@ -10,13 +10,14 @@
 #include "commands/core/pubsub_view.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/keyspace.h"
-#include "request/admission.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
 
 namespace kiwi::request {
+
+class Admission;
 
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class ScriptRunner {

@@ -8,6 +8,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "keyspace/slot_states.h"
+#include "request/admission.h"
 #include "request/apply_watch.h"
 #include "request/errors.h"
 #include "request/thread_state.h"

@@ -9,8 +9,6 @@
 #include <vector>
 
 #include "keyspace/keyspace.h"
-#include "raft/node/node.h"
-#include "request/admission.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/maxmemory.h"
@@ -18,6 +16,8 @@
 #include "request/script_runner.h"
 
 namespace kiwi::request {
+
+class Admission;
 
 struct TransactionStep;
 

@@ -15,6 +15,7 @@
 #include "commands/core/spec.h"
 #include "keyspace/change.h"
 #include "keyspace/uploads.h"
+#include "raft/node/node.h"
 #include "request/errors.h"
 
 namespace kiwi::commands {

@@ -11,11 +11,14 @@
 
 #include "base/mutex.h"
 #include "commands/core/command.h"
-#include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/dispatcher.h"
 #include "request/internal_write.h"
 #include "request/maxmemory.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::commands {
 

@@ -3,6 +3,7 @@
 #include <string>
 #include <utility>
 
+#include "request/engine.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {

@@ -24,7 +24,6 @@
 #include "request/admission.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
-#include "request/engine.h"
 #include "request/memory/client_evictor.h"
 #include "request/memory/defragmenter.h"
 #include "request/memory/reclaimer.h"
@@ -37,6 +36,10 @@
 #include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::server {
 

@@ -2,6 +2,7 @@
 
 #include <string>
 
+#include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/memory/usage.h"
 #include "request/thread_state.h"

@@ -23,6 +23,7 @@
 #include "commands/scripting/script_host.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
+#include "request/engine.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 

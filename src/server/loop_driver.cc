@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "request/dispatcher.h"
+#include "request/engine.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {

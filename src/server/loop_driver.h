@@ -7,10 +7,15 @@
 #include "clients/pubsub/pubsub.h"
 #include "net/loop.h"
 #include "net/loop_pool.h"
-#include "raft/node/node.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class Engine;
+}
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::server {
 

@@ -27,6 +27,7 @@
 #include "config/config.h"
 #include "datadir/data_label.h"
 #include "monitoring/metrics_service.h"
+#include "request/engine.h"
 #include "server/descriptors.h"
 #include "server/faults.h"
 #include "server/options.h"
@@ -237,7 +238,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (fault_options.poison) fault::EnablePoison();
-  KeepHostName((*engine)->remembered_membership(), &options);
+  KeepHostName((*engine)->disk().remembered_membership(), &options);
   if (const Status s = ConfigureTls(config, options); !s.ok()) return Fail(s);
   net::Resolver resolver;
   if (options.cluster)

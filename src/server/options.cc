@@ -16,6 +16,7 @@
 #include "commands/scripting/lua/watch.h"
 #include "monitoring/options.h"
 #include "net/resolver.h"
+#include "request/engine.h"
 #include "server/descriptors.h"
 #include "server/server.h"
 #include "server/service.h"

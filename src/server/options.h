@@ -16,11 +16,11 @@
 #include "commands/acl/audit_log.h"
 #include "commands/acl/users.h"
 #include "config/config.h"
+#include "datadir/options.h"
 #include "monitoring/metrics_service.h"
 #include "monitoring/otlp_exporter.h"
 #include "net/tls/store.h"
 #include "request/breaker.h"
-#include "request/engine.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
 

@@ -9,6 +9,7 @@
 #include <string>
 
 #include "base/log.h"
+#include "raft/node/node.h"
 
 namespace kiwi::server {
 namespace {

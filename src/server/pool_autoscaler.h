@@ -15,9 +15,12 @@
 #include "base/thread.h"
 #include "config/option.h"
 #include "net/loop_pool.h"
-#include "raft/node/node.h"
 #include "request/dispatcher.h"
 #include "request/stats.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::server {
 

@@ -9,6 +9,7 @@
 #include "cluster/shards/node/bus.h"
 #include "cluster/shards/sharding.h"
 #include "net/listener.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 namespace {

@@ -13,6 +13,10 @@ namespace kiwi::shards {
 class RefusingBus;
 }
 
+namespace kiwi::request {
+class Engine;
+}
+
 namespace kiwi::server {
 
 // The part of the shutdown timeout that is reserved for syncing the log and joining the threads.

@@ -15,6 +15,7 @@
 #include "cluster/shards/sharding.h"
 #include "config/config.h"
 #include "config/table.h"
+#include "request/engine.h"
 #include "server/components.h"
 #include "server/service.h"
 

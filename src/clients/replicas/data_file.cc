@@ -8,6 +8,7 @@
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/checkpoint_loader.h"
 #include "keyspace/rdb/values/file_writer.h"
+#include "raft/node/node.h"
 
 namespace kiwi::replicas {
 namespace {

@@ -9,7 +9,10 @@
 #include "base/status.h"
 #include "clients/replicas/feed.h"
 #include "datadir/snapshot_keeper.h"
-#include "raft/node/node.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::replicas {
 

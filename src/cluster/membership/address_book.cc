@@ -12,6 +12,7 @@
 #include "cluster/membership/impl.h"
 #include "cluster/membership/peer_router.h"
 #include "raft/identity/view.h"
+#include "raft/node/node.h"
 
 namespace kiwi::membership {
 

@@ -15,8 +15,11 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "cluster/membership/cluster_options.h"
-#include "raft/node/node.h"
 #include "raft/transport/transport.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::membership {
 

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
+#include "raft/node/node.h"
 
 namespace kiwi::membership {
 

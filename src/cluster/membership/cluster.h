@@ -17,9 +17,12 @@
 #include "cluster/membership/membership_manager.h"
 #include "cluster/membership/peer_router.h"
 #include "raft/core/core.h"
-#include "raft/node/node.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::membership {
 

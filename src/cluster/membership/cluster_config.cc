@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "commands/shared_state.h"
 #include "keyspace/slot_states.h"
+#include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
 

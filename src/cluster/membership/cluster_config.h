@@ -26,7 +26,10 @@
 #include "config/config.h"
 #include "keyspace/settings.h"
 #include "raft/node/read_queue.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::membership {
 

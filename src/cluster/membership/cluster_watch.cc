@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/log.h"
+#include "request/admission.h"
 
 namespace kiwi::membership {
 

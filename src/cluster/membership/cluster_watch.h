@@ -14,10 +14,15 @@
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 #include "cluster/membership/roster.h"
-#include "raft/node/node.h"
-#include "request/admission.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
+
+namespace kiwi::request {
+class Admission;
+}
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::membership {
 

@@ -15,6 +15,7 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "keyspace/slot_states.h"
+#include "raft/node/node.h"
 #include "request/bans.h"
 
 namespace kiwi::commands {

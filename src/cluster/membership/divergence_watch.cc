@@ -12,6 +12,8 @@
 #include "commands/core/args.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/spec.h"
+#include "request/admission.h"
+#include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
 

@@ -15,7 +15,11 @@
 #include "clients/connection/client_registry.h"
 #include "cluster/membership/checksums.h"
 #include "cluster/membership/local_node.h"
-#include "request/admission.h"
+#include "datadir/state_store.h"
+
+namespace kiwi::request {
+class Admission;
+}
 
 namespace kiwi::membership {
 

@@ -7,6 +7,8 @@
 #include "base/coding.h"
 #include "cluster/membership/impl.h"
 #include "cluster/membership/peer_router.h"
+#include "request/admission.h"
+#include "request/engine.h"
 
 namespace kiwi::membership {
 namespace {

@@ -20,6 +20,10 @@
 #include "cluster/membership/local_node.h"
 #include "raft/core/types.h"
 
+namespace kiwi::raft {
+struct NodeStatus;
+}
+
 namespace kiwi::membership {
 
 // Thread-safe.

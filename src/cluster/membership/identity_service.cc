@@ -26,6 +26,8 @@
 #include "cluster/membership/impl.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
+#include "request/admission.h"
+#include "request/engine.h"
 
 namespace kiwi::membership {
 namespace {
@@ -108,7 +110,8 @@ IdentityService::IdentityService(const LocalNode& local, const raft::Member& sel
     : local_(local),
       self_(local.cluster != nullptr ? local.cluster->self() : self),
       peers_(std::move(peers)),
-      audit_(audit) {
+      audit_(audit),
+      next_start_([this] { return NextStart{peers_, local_.engine->disk().shared_keys()}; }) {
   if (local_.cluster == nullptr) return;
   remote_.emplace(&local_.cluster->transport().calls(), &local_.cluster->stopping());
   local_.cluster->transport().calls().SetCallee(raft::CallService::kIdentity, this);

@@ -19,6 +19,7 @@
 #include "commands/acl/audit_log.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/protocol.h"
+#include "storage/crypt/keyring.h"
 
 namespace kiwi::membership {
 
@@ -108,9 +109,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   acl::AuditLog* const audit_;
   std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
   std::function<std::string(bool)> shard_view_;
-  std::function<Result<NextStart>()> next_start_ = [this] {
-    return NextStart{peers_, local_.engine->disk().shared_keys()};
-  };
+  std::function<Result<NextStart>()> next_start_;
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;

@@ -4,9 +4,15 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "cluster/membership/cluster.h"
-#include "request/admission.h"
 #include "request/dispatcher.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class ClientGate;
+class Engine;
+}  // namespace kiwi::request
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::membership {
 
@@ -18,14 +24,11 @@ struct LocalNode {
   const request::Dispatcher* dispatcher = nullptr;
   Clock* clock = nullptr;
 
-  raft::Node& node() const { return engine->node(); }
+  raft::Node& node() const;
   // Returns true while the server is shutting down.
   bool draining() const { return dispatcher->draining(); }
   // Permanently ends this node's part in its cluster. Never waits.
-  void Retire() const {
-    node().driver().Retire();
-    if (cluster != nullptr) cluster->Disconnect();
-  }
+  void Retire() const;
   // Returns `cluster`, or kUnavailable if this node has no raft.port.
   Result<Cluster*> RequireCluster() const {
     if (cluster != nullptr) return cluster;

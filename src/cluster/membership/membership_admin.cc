@@ -5,6 +5,8 @@
 #include "base/log.h"
 #include "cluster/membership/impl.h"
 #include "raft/core/quorum.h"
+#include "request/admission.h"
+#include "request/engine.h"
 
 namespace kiwi::membership {
 namespace {

@@ -9,6 +9,10 @@
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 
+namespace kiwi::raft {
+struct NodeStatus;
+}
+
 namespace kiwi::membership {
 
 struct MemberReport {

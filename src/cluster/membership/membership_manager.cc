@@ -11,6 +11,7 @@
 #include "raft/core/confchange.h"
 #include "raft/core/quorum.h"
 #include "raft/identity/view.h"
+#include "raft/node/node.h"
 
 namespace kiwi::membership {
 namespace {

@@ -12,8 +12,13 @@
 #include "base/status.h"
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/cluster_options.h"
-#include "raft/node/node.h"
+#include "raft/core/storage.h"
 #include "raft/transport/transport.h"
+
+namespace kiwi::raft {
+class Node;
+struct NodeStatus;
+}  // namespace kiwi::raft
 
 namespace kiwi::membership {
 

@@ -8,6 +8,7 @@
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
+#include "raft/node/node.h"
 
 namespace kiwi::membership {
 namespace {

@@ -11,13 +11,16 @@
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/checksums.h"
 #include "cluster/membership/cluster_options.h"
-#include "raft/node/node.h"
 #include "raft/node/peers.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::pubsub {
 class Pubsub;
+}
+
+namespace kiwi::raft {
+class Node;
 }
 
 namespace kiwi::membership {

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "cluster/shards/core/generation.h"
+#include "request/admission.h"
 
 namespace kiwi::membership {
 namespace {

@@ -9,6 +9,10 @@
 #include "cluster/membership/local_node.h"
 #include "commands/core/cluster_state.h"
 
+namespace kiwi::raft {
+class Node;
+}
+
 namespace kiwi::membership {
 
 struct ClientAddress {

@@ -1,8 +1,11 @@
-// The statistics of this node's identity, of the members, and of the links to them.
+// Connects the services, and reports the statistics of this node's identity, of the members, and of
+// the links to them.
 #include "cluster/membership/services.h"
 
 #include <map>
 #include <span>
+
+#include "request/request_path.h"
 
 namespace kiwi::membership {
 namespace {
@@ -93,6 +96,17 @@ void AddLinkStats(const raft::PeerLinkStats& link, const metrics::Rows& rows) {
 }
 
 }  // namespace
+
+Services::Services(const Dependencies& in)
+    : local(in.local),
+      roster(in.local, in.client_address, in.cluster_enabled, in.sentinel_name),
+      health(in.local),
+      identity(in.local, in.self, in.peers, in.audit),
+      admin(in.local, &health, &identity, in.request_restart),
+      cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
+                    in.sentinel, in.feed, &identity, in.local),
+      isolation_watch(&in.local.node(), in.clients, &in.path->breaker, in.local.clock),
+      divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
 
 void Services::AddStats(metrics::Report& out) {
   const metrics::Rows rows =

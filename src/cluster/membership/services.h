@@ -12,7 +12,10 @@
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/membership_admin.h"
 #include "cluster/membership/roster.h"
-#include "request/request_path.h"
+
+namespace kiwi::request {
+struct RequestPath;
+}
 
 namespace kiwi::membership {
 
@@ -34,16 +37,7 @@ struct Services {
     std::function<void()> request_restart;  // Asks for a clean restart of the process.
   };
 
-  explicit Services(const Dependencies& in)
-      : local(in.local),
-        roster(in.local, in.client_address, in.cluster_enabled, in.sentinel_name),
-        health(in.local),
-        identity(in.local, in.self, in.peers, in.audit),
-        admin(in.local, &health, &identity, in.request_restart),
-        cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
-                      in.sentinel, in.feed, &identity, in.local),
-        isolation_watch(&in.local.node(), in.clients, &in.path->breaker, in.local.clock),
-        divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
+  explicit Services(const Dependencies& in);
 
   // Runs the periodic work. Call it several times a second on the first net loop.
   void Tick() {

@@ -15,7 +15,9 @@
 #include "cluster/shards/plan/snapshot.h"
 #include "commands/shared_state.h"
 #include "config/config.h"
+#include "request/engine.h"
 #include "request/memory/usage.h"
+#include "request/request_path.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::shards {

@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "commands/core/operator_commands.h"
+#include "raft/node/node.h"
 
 namespace kiwi::commands {
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "request/engine.h"
 #include "request/memory/usage.h"
 
 namespace kiwi::memory {

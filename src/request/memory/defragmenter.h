@@ -11,7 +11,10 @@
 #include "base/scheduler/unique_task.h"
 #include "config/option.h"
 #include "keyspace/defrag_cursor.h"
-#include "request/engine.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::memory {
 

@@ -7,6 +7,7 @@
 #include "commands/core/expiry_args.h"
 #include "keyspace/body.h"
 #include "keyspace/uploads.h"
+#include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
 #include "request/upload.h"

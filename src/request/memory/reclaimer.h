@@ -15,9 +15,12 @@
 
 #include "base/metrics/report.h"
 #include "base/scheduler/unique_task.h"
-#include "request/engine.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
+
+namespace kiwi::request {
+class Engine;
+}
 
 namespace kiwi::memory {
 

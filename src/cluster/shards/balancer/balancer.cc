@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/status.h"
 #include "cluster/shards/core/directory_change.h"
+#include "raft/node/node.h"
 
 namespace kiwi::shards {
 namespace {

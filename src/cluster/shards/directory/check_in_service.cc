@@ -11,6 +11,7 @@
 #include "base/random.h"
 #include "cluster/shards/core/generation.h"
 #include "commands/shared_state.h"
+#include "raft/node/node.h"
 
 namespace kiwi::shards {
 namespace {

@@ -17,8 +17,10 @@
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/core/generation.h"
 #include "cluster/shards/log/shard_state.h"
+#include "commands/acl/users.h"
 #include "commands/shared_state.h"
 #include "raft/identity/admission.h"
+#include "raft/node/node.h"
 #include "request/internal_write.h"
 
 namespace kiwi::shards {

@@ -9,6 +9,7 @@
 #include "commands/types/effects.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/types/zset_value.h"
+#include "raft/node/node.h"
 
 namespace kiwi::shards {
 namespace {

@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "cluster/shards/core/migration.h"
 #include "cluster/shards/node/local_shard.h"
+#include "raft/node/node.h"
 #include "request/maxmemory.h"
 
 namespace kiwi::shards {

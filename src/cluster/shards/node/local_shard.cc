@@ -15,6 +15,7 @@
 #include "commands/acl/users.h"
 #include "commands/shared_state.h"
 #include "keyspace/settings.h"
+#include "raft/node/node.h"
 #include "request/once.h"
 
 namespace kiwi::shards {

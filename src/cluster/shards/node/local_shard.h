@@ -21,7 +21,10 @@
 #include "cluster/shards/node/store.h"
 #include "keyspace/keyspace.h"
 #include "raft/identity/protocol.h"
-#include "raft/node/node.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::shards {
 

@@ -4,6 +4,7 @@
 
 #include "cluster/shards/log/shard_state.h"
 #include "commands/shared_state.h"
+#include "raft/node/node.h"
 #include "request/internal_write.h"
 
 namespace kiwi::shards {

@@ -15,7 +15,10 @@
 #include "base/status.h"
 #include "cluster/shards/core/state.h"
 #include "keyspace/records.h"
-#include "raft/node/node.h"
+
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::shards {
 

@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "clients/connection/push_queue.h"
+#include "raft/node/node.h"
 
 namespace kiwi::shards {
 

@@ -14,6 +14,7 @@
 #include "commands/core/server_view.h"
 #include "commands/shared_state.h"
 #include "net/resp/reply_writer.h"
+#include "raft/node/node.h"
 #include "request/errors.h"
 #include "request/internal_write.h"
 

@@ -15,6 +15,7 @@
 #include "config/config.h"
 #include "datadir/identity.h"
 #include "raft/identity/admission.h"
+#include "request/engine.h"
 #include "server/options.h"
 #include "server/server.h"
 #include "testing/temp_dir.h"
