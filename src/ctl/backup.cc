@@ -43,7 +43,7 @@ namespace {
 // changes nothing on the server.
 Status Incomplete(const Status& why) {
   return {StatusCode::kNetwork,
-          "the backup is not complete, and no file was left: " + std::string(why.message())};
+          "the backup is incomplete, and no file was saved: " + std::string(why.message())};
 }
 
 // Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error
@@ -66,7 +66,7 @@ Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::
   if (bytes == 0) return Incomplete({StatusCode::kNetwork, "the node sent no data"});
   const Result<std::optional<CheckpointReport>> contents = VerifyBackup(file.partial_path(), keys);
   KIWI_RETURN_IF_ERROR(
-      contents.status().WithContext("the backup does not load, and no file was left"));
+      contents.status().WithContext("the backup does not load, and no file was saved"));
   if (check) KIWI_RETURN_IF_ERROR(check(*contents, (*reply)["shard"].number()));
   KIWI_RETURN_IF_ERROR(file.Commit());
   return BackupSummary{.index = static_cast<uint64_t>((*reply)["index"].number()),
@@ -284,7 +284,7 @@ class FolderFetcher {
     for (int round = 0; round < kRoundsMax; ++round) {
       std::this_thread::sleep_for(std::chrono::milliseconds(100 * round));
       KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
-      if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
+      if (!topology.sharded()) return {StatusCode::kUnavailable, "the node reports no shards"};
       KIWI_RETURN_IF_ERROR(FetchAll(topology));
       std::vector<shards::ShardState> states;
       states.reserve(backups_.size());
@@ -393,7 +393,7 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
     return {StatusCode::kInvalidArgument, path + " has the name of an unfinished backup"};
   }
   if (!MayBeUnfinishedBackup(partial)) {
-    return {StatusCode::kInvalidArgument, partial + " exists, and is no unfinished backup"};
+    return {StatusCode::kInvalidArgument, partial + " exists, and is not an unfinished backup"};
   }
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(partial));
   KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::Take(partial));
@@ -414,7 +414,7 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
 Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options, Clock* clock) {
   Report({{"path", options.path}});
   const bool whole = !options.local && !options.stale;
-  Status why(StatusCode::kUnavailable, "the node knew no other shards");
+  Status why(StatusCode::kUnavailable, "the node reported no other shards");
   if (whole) {
     const Result<Topology> topology = ReadTopology(cluster, clock);
     if (topology.ok() && topology->sharded())
@@ -468,7 +468,7 @@ Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
             path + kFolderManifest + " is missing, damaged or lacks a shard"};
   }
   if (const shards::SlotSet slots = Uncovered(states); !slots.empty()) {
-    return {StatusCode::kCorruption, "the backup lacks the slots " + slots.ToString()};
+    return {StatusCode::kCorruption, "the backup is missing the slots " + slots.ToString()};
   }
   PrintLine("no damage found");
   return {};

@@ -55,7 +55,7 @@ Status PrintKeys(const KeyFile& file) {
 
 // The message omits the name, in case the operator has typed a secret key in place of its id.
 Status UnknownKey(const KeyFile& file) {
-  return RefuseKeyEdit("the file has no key with this id, but only " +
+  return RefuseKeyEdit("the file has no key with this id; its keys are " +
                        storage::KeyNames(file.ids()));
 }
 
@@ -144,7 +144,7 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
   }
   if (file_in_use) return {};
   return RefuseKeyEdit(
-      "no node of this cluster uses a key of this file: name one that does with --node");
+      "no node of this cluster uses a key from this file: use --node to name one that does");
 }
 
 // Returns an error unless `source.keys` open `source.path`.
@@ -182,7 +182,7 @@ Status CreateKeyFile(const KeyOptions& options) {
     KIWI_ASSIGN_OR_RETURN(const std::string key, storage::DrawMasterKey());
     KIWI_RETURN_IF_ERROR(file.PutFirst(key));
   } else {
-    PrintLine(options.file + " has keys already, and stays as it is");
+    PrintLine(options.file + " already has keys, and was not changed");
   }
   return PrintKeys(file);
 }
@@ -213,7 +213,7 @@ Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(node, clock).SendToAny({"RAFT.ROTATE_KEY"}, &connection));
   if (reply.error) return ErrorOf(reply);
-  std::string text = "this node's data need only the key " + reply["key"].text + "\n";
+  std::string text = "this node's data now needs only the key " + reply["key"].text + "\n";
   if (const std::string& unneeded = reply["unneeded"].text; !unneeded.empty())
     text += "no longer needed, except for older backups: " + unneeded + "\n";
   Print(text, JsonOfMap(reply));

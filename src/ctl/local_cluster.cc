@@ -279,7 +279,7 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
             "\nnode {} has exited ({}); its log: {}\nTo start it again, in another terminal: {}",
             node.id, DescribeExit(how), log, ShellCommand(shown)),
         {{"event", "exited"}, {"node", node.id}, {"log", log}});
-    if (shown != node.command) std::puts("Write your secrets in place of the asterisks.");
+    if (shown != node.command) std::puts("Replace the asterisks with your secrets.");
   }
   if (ended == 0) return 0;
   std::printf("%s keeps working while %zu of its %zu nodes run.\n",
@@ -553,7 +553,7 @@ Status RunLocalCluster(LocalClusterOptions options, Clock* clock) {
   if (status.ok()) {
     PrintEvent(
         fmt::format("\n{} nodes are running. Their data and logs are in {}. Try: {}\n"
-                    "Each serves metrics on the port {} above its own.\n"
+                    "Each node serves metrics on its client port + {}.\n"
                     "Ctrl-C stops them; run the same command to start them again.",
                     nodes.size(), options.dir, FirstCommand(options, tls_flags), kMetricsPortAbove),
         {{"event", "running"}, {"dir", options.dir}, {"ports", options.ports}});

@@ -121,10 +121,10 @@ struct Forwarder {
 };
 
 Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
-  return {.loss =
-              fmt::format("This will replace all users of {} by those in the aclfile of node {}.\n"
-                          "Users that the file lacks are deleted, and their clients disconnected.",
-                          NameCluster(status), status["node_id"].text)};
+  return {.loss = fmt::format(
+              "This will replace all users of {} with those in the aclfile of node {}.\n"
+              "Users that are not in the file are deleted, and their clients disconnected.",
+              NameCluster(status), status["node_id"].text)};
 }
 
 Preview PreviewSkipPoison(const Value& status, const Words& args) {

@@ -86,7 +86,7 @@ void AskMembers(const ClusterClientOptions& options, Value* status) {
     const Result<MemberConnection> asked =
         ConnectToMember(other, options.connect, kMemberTimeoutMs);
     if (asked.ok()) return {asked->proof[kWarningsField].text, NodeFault(asked->proof)};
-    return {.warnings = "its warnings are unknown: " + std::string(asked.status().message())};
+    return {.warnings = "cannot fetch its warnings: " + std::string(asked.status().message())};
   };
   const auto name = std::ranges::find(status->items, "members", &Value::text);
   if (status->items.end() - name < 2) return;
@@ -126,7 +126,7 @@ std::string WriteFault(const Value& status) {
   const std::string node = "node " + status["node_id"].text;
   if (status["state"].text == "serving" && status["leader_id"].text == "0") {
     return "no leader is known to " + node +
-           ": writes wait until a majority of the members can elect one";
+           ": writes wait until a quorum of the members can elect one";
   }
   const std::string& fault = status["write_fault"].text;
   return fault.empty() ? "" : node + " cannot commit writes: " + fault;
@@ -415,7 +415,7 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
     if (topology.ok()) return std::move(*topology);
     last = topology.status();
   }
-  PrintNote("if there are other shards, they are left out: " + std::string(last.message()));
+  PrintNote("other shards, if any, are not shown: " + std::string(last.message()));
   return {};
 }
 
@@ -477,7 +477,8 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
       findings.outages.push_back(std::move(fault));
     } else if (!local && (*status)["sharded"].text == "yes") {
       return Fail(
-          "this is only one shard, so the cluster's health is unknown; --local judges this shard");
+          "this is only one shard, so the cluster's health is unknown; use --local to check only "
+          "this shard");
     }
   }
   JudgeNamedNode(options, &findings);
@@ -576,7 +577,7 @@ Status ShowTrace(const ClusterClientOptions& options, const std::string& id) {
   std::erase_if(nodes, [](const NodeTrace& node) { return node.lines.empty(); });
   if (nodes.empty()) {
     return Status(StatusCode::kNotFound,
-                  "no node has lines about " + id +
+                  "no node has log lines for the trace id " + id +
                       ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
   }
   // Clocks differ between machines, so the node that received the request comes first regardless of

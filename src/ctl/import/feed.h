@@ -28,7 +28,7 @@ inline constexpr int64_t kReconnectAtStopNs = 2'000'000'000;
 inline constexpr int64_t kFeedReportNs = 10'000'000'000;
 
 // The reason that the report gives for each write after a cutover.
-inline constexpr char kLateWrite[] = "the source has executed it after the cutover";
+inline constexpr char kLateWrite[] = "the source executed it after the cutover";
 // Returns the kAborted error for a server whose writes cannot be listed. The message starts with
 // the server's address, followed by `what`.
 inline Status WritesUnknown(const Address& server, const std::string& what) {

@@ -243,7 +243,7 @@ Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& 
     }
     if (delayed) {
       if (DownAfterMs(master) > kFailoverDelayMs) return {};
-      return {StatusCode::kAborted, "it has returned during the cutover, so repeat that"};
+      return {StatusCode::kAborted, "it came back online during the cutover; repeat the cutover"};
     }
     // Refuse a value above 24 hours, which DelayFailover would mistake for its own delay.
     if (DownAfterMs(master) > kFailoverDelayMs) {
@@ -272,7 +272,8 @@ Status Sentinels::DelayFailover(bool delay) {
         KIWI_ASSIGN_OR_RETURN(const client::Value reply,
                               client->Command({"SENTINEL", "SET", sentinel.master_name,
                                                "down-after-milliseconds", std::to_string(ms)}));
-        if (reply.error) return {StatusCode::kInvalidArgument, "SENTINEL SET fails: " + reply.text};
+        if (reply.error)
+          return {StatusCode::kInvalidArgument, "SENTINEL SET failed: " + reply.text};
         if (!delay) Forget(record_, sentinel.member.identity.id, sentinel.master_name);
         return {};
       });

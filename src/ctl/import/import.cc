@@ -271,7 +271,7 @@ class FileImport {
   Status CheckEmpty() const {
     if (target_->starts_empty()) return {};
     return {StatusCode::kInvalidArgument,
-            "Kiwi holds keys already, which the commands of an AOF would change. Use --flush, or "
+            "Kiwi already has keys, which the commands of an AOF would change. Use --flush, or "
             "import the AOF into an empty server and then import that server"};
   }
 

@@ -86,7 +86,8 @@ Status LibraryCopier::Copy() {
   for (const auto& [server, libraries] : servers_) {
     for (const auto& [name, code] : libraries) {
       if (wanted.try_emplace(name, code).first->second == code) continue;
-      report_->Warn("the masters differ in the library " + name + "; Kiwi gets the first one's");
+      report_->Warn("the masters have different versions of the library " + name +
+                    "; Kiwi gets the first one's");
     }
   }
   KIWI_ASSIGN_OR_RETURN(Libraries in_kiwi, FunctionLibraries(kiwi_, "Kiwi"));
@@ -130,7 +131,8 @@ Status LibraryCopier::RestoreMissing(const Libraries& deleted) {
   for (const auto& [name, code] : deleted) {
     if (in_kiwi.contains(name)) continue;
     KIWI_ASSIGN_OR_RETURN(const client::Value reply, kiwi_->Ask(0, {"FUNCTION", "LOAD", code}));
-    if (reply.error) report_->Miss("the library " + name, "its old version is gone too");
+    if (reply.error)
+      report_->Miss("the library " + name, "its old version could not be restored either");
   }
   return {};
 }
@@ -149,7 +151,7 @@ Status LibraryCopier::Load(const std::string& name, const std::string& code,
   }
   if (!replaces && !reloads_ && was_copied) {
     report_->Warn("an earlier import has copied the library " + name +
-                  ", so Kiwi keeps what it has now (see --replace)");
+                  ", so Kiwi keeps its current version (see --replace)");
     return {};
   }
   if (!replaces && !in_kiwi.empty()) {

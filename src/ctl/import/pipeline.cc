@@ -74,7 +74,7 @@ const std::string* ErrorIn(const Value& reply) {
 // Converts the error to kUnavailable, because callers would take kNetwork for a broken connection
 // to the source.
 Status Unavailable(const Status& why) {
-  return {StatusCode::kUnavailable, "Kiwi takes no writes: " + std::string(why.message())};
+  return {StatusCode::kUnavailable, "Kiwi is not accepting writes: " + std::string(why.message())};
 }
 
 Status OutcomeUnknown(const std::string& why) {

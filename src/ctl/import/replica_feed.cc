@@ -172,7 +172,8 @@ Result<size_t> ReplicationStream::Read(char* out, size_t size) {
   }
   const int silence_ms = server_->is_kiwi() ? kKiwiSilenceMs : kSilenceMs;
   for (int silent_ms = 0; silent_ms < silence_ms;) {
-    if (*stop_ && !file_ended_) return Status(StatusCode::kAborted, "stopped before all data came");
+    if (*stop_ && !file_ended_)
+      return Status(StatusCode::kAborted, "stopped before all data arrived");
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, client_->ReadSome(out, size));
     if (n) return *n;
     if (pollfd ready = {fd(), POLLIN, 0}; poll(&ready, 1, kPollMs) == 0) silent_ms += kPollMs;
@@ -195,7 +196,8 @@ Status ReplicationStream::EndFile(uint64_t file_bytes, std::string_view rest) {
       return {StatusCode::kNetwork, "the source closed the connection before the end of its data"};
     at += n;
   }
-  if (mark != end_mark_) return {StatusCode::kCorruption, "something else follows the data"};
+  if (mark != end_mark_)
+    return {StatusCode::kCorruption, "the data is not followed by the expected end mark"};
   commands_.Feed(std::exchange(received_, {}));
   return {};
 }
@@ -412,8 +414,8 @@ Status ReplicaFeed::CheckSlot(int slot) const {
   if (slot < 0 || context_.slots.Contains(static_cast<uint16_t>(slot))) return {};
   return {StatusCode::kInvalidArgument,
           server_->address().address.ToString() + " has keys of slot " + std::to_string(slot) +
-              ", which it does not serve: the source moves slots, or an aborted move has left "
-              "them there (see docs/guides/migrate.md)"};
+              ", which it does not serve: the source is migrating slots, or an aborted "
+              "migration has left them there (see docs/guides/migrate.md)"};
 }
 
 // Counts a write in changes_. While quiet_ is set, deletions caused by expiry do not count.

@@ -73,7 +73,7 @@ Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, Imp
   if (errno == EWOULDBLOCK) {
     return {StatusCode::kBusy, "another import into this cluster holds " + path + "; end it first"};
   }
-  report->Warn("cannot exclude other imports (see XDG_STATE_HOME); run only one at a time");
+  report->Warn("cannot lock out other imports (see XDG_STATE_HOME); run only one at a time");
   return {};
 }
 

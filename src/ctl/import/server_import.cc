@@ -314,7 +314,7 @@ Result<std::string> CutoverWatch::Look() {
     if (const uint64_t before = std::exchange(reported_changes_[server.address], server.changes);
         server.changes > before) {
       report_->Miss(std::to_string(server.changes - before) + " changes on " + name,
-                    "the source has made them after the cutover");
+                    "the source made them after the cutover");
     }
     if (server.status.code() == StatusCode::kMismatch) {
       return WritesUnknown(server.address, "has restarted without its pause");
@@ -537,7 +537,8 @@ Status ServerImport::Unpause() {
   KIWI_RETURN_IF_ERROR(
       (found.ok() ? undone : found).WithContext("a part of the source may still be paused"));
   PrintLine("The source is no longer paused");
-  report_->Warn("the source lacks all that clients have written to Kiwi since the cutover");
+  report_->Warn(
+      "the source is missing everything that clients have written to Kiwi since the cutover");
   return {};
 }
 
@@ -601,7 +602,8 @@ Status ServerImport::Check() {
   }
   if (SourceIsKvrocks()) {
     report_->Warn(
-        "Kvrocks orders the bits of bitmaps differently, so BITFIELD reads other numbers in Kiwi");
+        "Kvrocks orders the bits of bitmaps differently, so BITFIELD returns different values in "
+        "Kiwi");
   }
   if (!options_.skip_users) KIWI_RETURN_IF_ERROR(CheckUsers(password));
   const Status listed = FunctionLibraries(&source_, "the source").status();
@@ -731,8 +733,8 @@ Status ServerImport::OpenFeed(SourceServer* server) {
       PrintNote("the source refuses PSYNC, so the import scans its keys: " + refusal);
       report_->Warn(
           "a scan is not a point-in-time copy. While the source takes writes, Kiwi can lack keys "
-          "and hold parts "
-          "of transactions; only the end of --cutover or --follow makes the copy exact");
+          "and hold parts of transactions; only the end of --cutover or --follow makes the copy "
+          "exact");
     }
     feed = MakeScanFeed(context, SourceReads());
   }
@@ -754,10 +756,9 @@ Status ServerImport::CopyData(SourceServer* server) {
 Status ServerImport::Follow() {
   constexpr int64_t kUsersIntervalNs = 1'000'000'000;
   if (target_->conflicts() > 0 && !options_.keep_going) {
-    return {
-        StatusCode::kInvalidArgument,
-        "the source's changes do not fit the keys that Kiwi has kept. If no client writes to Kiwi "
-        "yet, start again with --flush"};
+    return {StatusCode::kInvalidArgument,
+            "the source's changes cannot be applied, because some existing keys in Kiwi differ "
+            "from the source. If no client writes to Kiwi yet, start again with --flush"};
   }
   target_->Summarize();
   // A scan writes whole keys, which is idempotent. Replicated commands are not.

@@ -296,8 +296,9 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) 
     }
     // Behind NAT, the address that a replica announces can lead to its master.
     if (role.empty() || (role != "slave" && root_ids.contains(InfoField(info, "run_id")))) {
-      report->Warn("cannot ask the replica " + name +
-                   "; if it was promoted, Kiwi lacks its writes. If it is stopped, keep it so");
+      report->Warn(
+          "cannot query the replica " + name +
+          "; if it was promoted, Kiwi lacks its writes. If it is stopped, keep it stopped");
       continue;
     }
     const MutexLock lock(mu_);
@@ -313,7 +314,7 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) 
   }
   for (const Address& address : refusing) {
     if (listed.contains(address)) continue;
-    return Status(StatusCode::kAborted, "cannot ask whether a failover has promoted " +
+    return Status(StatusCode::kAborted, "cannot check whether a failover has promoted " +
                                             address.ToString() +
                                             ", which may take writes that Kiwi lacks");
   }
@@ -467,7 +468,7 @@ Status SourceCluster::CheckUnchanged() {
         std::ranges::any_of(nodes, &ListedNode::migrating) ||
         !std::ranges::all_of(nodes, is_right)) {
       return {StatusCode::kInvalidArgument,
-              "the source moves slots, or has lost or replaced a master, as " +
+              "the source is migrating slots, or has lost or replaced a master, as " +
                   servers_[i].address().address.ToString() +
                   " reports; wait until it is stable, and import it with --flush"};
     }

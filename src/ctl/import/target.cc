@@ -145,7 +145,7 @@ Status KeyLoader::CompareExisting() {
       }
       ++counts_.conflicts;
       const char* const why = found[i].payload.empty()
-                                  ? "; it had arrived, so a client may have deleted it"
+                                  ? "; it was imported earlier, so a client may have deleted it"
                                   : "; Kiwi keeps its own, which may be newer";
       report_->Miss(KeyName(db, existing.keys[i]), difference + why + " (see --replace)");
     }
@@ -359,7 +359,7 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
     KIWI_RETURN_IF_ERROR(report_->StopUnlessKeepGoing());
   }
   if (!starts_empty())
-    report_->Warn("Kiwi holds keys already, which stay (see --flush and --replace)");
+    report_->Warn("Kiwi already has keys, which will be kept (see --flush and --replace)");
   return ConfirmLoss();
 }
 
@@ -391,7 +391,7 @@ Status ImportTarget::Begin() {
 }
 
 Status ImportTarget::CheckStop() const {
-  return *stop_ ? Status(StatusCode::kAborted, "stopped before all data came") : Status();
+  return *stop_ ? Status(StatusCode::kAborted, "stopped before all data arrived") : Status();
 }
 
 Status ImportTarget::Add(rdb::FileEntry entry) {
@@ -448,7 +448,7 @@ Status ImportTarget::End() {
 Status ImportTarget::ReleaseTimes() {
   const Result<uint64_t> released = ReleaseExpiries(&pipeline_);
   if (released.ok()) {
-    if (*released > 0) PrintNote(std::to_string(*released) + " expiry times are set");
+    if (*released > 0) PrintNote(std::to_string(*released) + " expiry times were restored");
     return {};
   }
   PrintNote("keys in Kiwi do not expire until you run `kiwi-ctl import --finish`");

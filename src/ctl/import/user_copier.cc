@@ -100,7 +100,8 @@ Result<UserRules> WithoutUnknownCommands(Queryable* kiwi, UserRules rules, Impor
       known = info.items[1].list || (!row.empty() && row.back().items.empty());
     }
     if (known || categories.error) continue;
-    report->Warn("ACL rules for " + name + " are left out, because Kiwi does not have that");
+    report->Warn("ACL rules for " + name +
+                 " are left out, because Kiwi has no such command or category");
     rule.erase(begin, end - begin);
   }
   std::erase(rules, "");
@@ -316,7 +317,7 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
   record_.Add(OwnerLine(name));
   record_.Add(version + options_.source_name);
   report_->Warn("an earlier import has copied the user " + name +
-                ", so Kiwi keeps what it has now (see --replace)");
+                ", so Kiwi keeps its current version (see --replace)");
   return true;
 }
 
@@ -337,7 +338,9 @@ std::string UserCopier::FindRevoked(const std::string& name, const Rules& rules)
     if (Grants(rule) && !HasRule(rules, rule) && record_.lines().contains(RuleLine(name, rule)))
       revoked += rule.starts_with('#') ? ", a password is gone" : ", " + rule + " is gone";
   }
-  return revoked.empty() ? "" : revoked.substr(2) + "; repeat that in Kiwi, or see --skip-users";
+  return revoked.empty()
+             ? ""
+             : revoked.substr(2) + "; make the same change in Kiwi, or see --skip-users";
 }
 
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
@@ -363,7 +366,7 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   }
   KIWI_RETURN_IF_ERROR(SetUser(name, rules));
   if (name == kDefaultUser && !NeedsNoPassword(rules)) {
-    PrintNote("Kiwi now demands the passwords of the source");
+    PrintNote("Kiwi now requires the passwords of the source");
     if (logs_in_anew) kiwi_->SetPassword(options_.default_password);
   }
   return {};

@@ -214,7 +214,7 @@ std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
                                {"generation", identity::GenerationNumber(group.generation)},
                                {"salvaged", report->salvage_record}}));
   if (report->shard.sharded())
-    PrintLine(fmt::format("these are the data of shard {} alone", report->shard.id));
+    PrintLine(fmt::format("this checkpoint holds only shard {}", report->shard.id));
   return report->meta;
 }
 
@@ -581,8 +581,9 @@ Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloada
   const storage::FileOwner owner = node ? node->owner() : storage::FileOwner();
   KIWI_ASSIGN_OR_RETURN(StoredCheckpoint checkpoint, OpenCheckpoint(path, source.keys, owner));
   if (node && checkpoint.host.meta.membership.voters.empty()) {
-    return Status(StatusCode::kNotFound,
-                  source.path + " holds no data: it waits for those of its cluster");
+    return Status(
+        StatusCode::kNotFound,
+        source.path + " holds no data: the node was still waiting for a copy from its cluster");
   }
   Rebuild rebuild(std::move(checkpoint), files);
   KIWI_RETURN_IF_ERROR(rebuild.Load(drop_unloadable_keys).WithContext(path));
@@ -637,8 +638,8 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
          {"dropped", left_out}});
   if (!left_out.empty()) {
     PrintWarning(
-        "later commands ran without these, and may have given other results than their clients "
-        "saw");
+        "later commands ran without the dropped keys, and may have given different results from "
+        "those that their clients saw");
   }
   return {};
 }

@@ -165,20 +165,20 @@ Result<const raft::LogReader*> StoppedNode::OpenLog() {
 
 Status StoppedNode::CheckTrusted() const {
   if (label_.repairing) {
-    return {StatusCode::kCorruption,
-            "the repair of " + place_.dir + " has not ended, so it may lack acknowledged writes"};
+    return {StatusCode::kCorruption, "the repair of " + place_.dir +
+                                         " has not finished, so it may lack acknowledged writes"};
   }
   if (!storage::Exists(storage::ParentPath(checkpoint_path_) + "/" + datadir::kDivergedName))
     return {};
   return {StatusCode::kCorruption, "the data in " + place_.dir +
-                                       " have diverged, so prefer those of another node; see "
+                                       " has diverged, so prefer another node's data; see "
                                        "docs/guides/divergence.md"};
 }
 
 Status StoppedNode::CopyLog() {
   if (!datadir::HoldsFiles(place_.log_path)) {
-    return {StatusCode::kNotFound,
-            "the log is missing: " + place_.log_path + " is empty (--log-dir names another place)"};
+    return {StatusCode::kNotFound, "the log is missing: " + place_.log_path +
+                                       " is empty (use --log-dir if the log was moved)"};
   }
   // Lock the log directory too: if the data directory is a copy, the log that it names may belong
   // to a running server.

@@ -66,8 +66,9 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
     }
     const Address own = node.view ? identity::AddressOf(node.view->self) : node.address;
     if (identity::FindMember(group, own) == nullptr && node.view && node.view->uninitialized()) {
-      status = {StatusCode::kBusy, fmt::format("{} has a cluster, to which kiwi-ctl add can add {}",
-                                               member.address.ToString(), at)};
+      status = {StatusCode::kBusy,
+                fmt::format("{} already belongs to a cluster; use kiwi-ctl add to add {}",
+                            member.address.ToString(), at)};
     } else if ((all || &node == &member) && !(node.view && IsInService(*node.view))) {
       status = {StatusCode::kBusy,
                 "the cluster exists, but " + at + " does not serve; see kiwi-ctl status"};

@@ -299,7 +299,7 @@ Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Su
   const Address& donor = plan->initial_members.front().address;
   const Result<std::string> name = Upload(nodes, donor, built);
   if (name.ok()) plan->record.staged = *name;
-  return name.status().WithContext(donor.ToString() + " does not take the data");
+  return name.status().WithContext(donor.ToString() + " did not accept the data");
 }
 
 // --- the recovery ---
@@ -341,8 +341,8 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
     if (!node.view->fenced() && node.view->disk != identity::Disk::kDamaged) continue;
     const raft::Member& healthy = leader->view->self;
     const Address at = {healthy.client_host, healthy.ClientPort(options.connect.tls != nullptr)};
-    advise(fmt::format("{} is fenced or damaged: {} replace {} gives it the data",
-                       NameNode(*member), CtlCommand(options, {at}), member->id));
+    advise(fmt::format("{} is fenced or damaged: {} replace {} repairs it", NameNode(*member),
+                       CtlCommand(options, {at}), member->id));
   }
   if (const identity::Condition check = group.CheckedIn();
       check.state != identity::State::kServing) {
@@ -361,9 +361,9 @@ Status CheckNotStuck(ClusterClientOptions options) {
     return {};
   return RefuseRecovery(fmt::format(
       "{}\n"
-      "If a node has finished the record, its client may have got an answer.\n"
-      "Skipping it then undoes an acknowledged write, and later commands may give other\n"
-      "results than their clients saw.\n"
+      "If a node has finished the record, its client may have received a reply.\n"
+      "Skipping it then undoes an acknowledged write, and later commands may give\n"
+      "different results from those that their clients saw.\n"
       "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
       "To skip the record: {} recover --skip-poison {}",
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
@@ -506,8 +506,7 @@ class Recovery {
       if (Serves(group) && !NamesCluster(group)) {
         return RefuseRecovery(
             "the named nodes are uninitialized, and a running cluster has contacted them: name one "
-            "of "
-            "its nodes to recover it");
+            "of its nodes to recover it");
       }
       shards.push_back(id);
     }
@@ -662,13 +661,13 @@ class Recovery {
             fmt::format("{} {}", group.shard, old.Generation()));
     if (old.Generation() == 0)
       AddLine("note",
-              "this begins another cluster, which neither fences the disks nor joins the shards of "
+              "this creates a new cluster, which neither fences the disks nor joins the shards of "
               "the old one");
     DescribeKeys(job);
     if (job.start && group.shard == shards::kFirstShard && !options_.from.empty() &&
         !HasAnyData(old))
       ShowLine("loses",
-               "the keys of any shard that is younger than the backup and does not answer");
+               "the keys of any shard that was added after the backup and does not answer");
     const uint64_t kept = job.plan.initial_members.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
       AddLine("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
@@ -681,7 +680,8 @@ class Recovery {
       ShowLine("uses", NameNode(*group.Find(reservation.node)));
     for (const raft::Member& member : job.plan.absent)
       AddLine("stop",
-              NameNode(member) + ", which does not answer; it may serve until it meets the others");
+              NameNode(member) +
+                  ", which does not answer; it may keep serving until it contacts the other nodes");
     for (const ShardId id : options_.lost)
       AddLine("stop",
               ShardName(id) + "; migrations and changes of users that only it knows of are lost");
@@ -699,8 +699,7 @@ class Recovery {
               damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
       const std::string ids = fmt::to_string(fmt::join(job.plan.lost_with, " and node "));
       if (donor.distrusted)
-        AddLine("note",
-                "these data have diverged; they are the only copy until RAFT.DIVERGENCE ACCEPT");
+        AddLine("note", "this data has diverged; it is the only copy until RAFT.DIVERGENCE ACCEPT");
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
       if (!damaged && !ids.empty())
         AddLine("loses", "writes that only node " + ids + " have stored");
@@ -822,7 +821,8 @@ class Recovery {
     const std::string hash = fmt::format("{:012x}", Checksum64(facts_) >> 16);
     Print("plan " + hash + "\n", {{"plan_hash", hash}});
     if (!options_.plan.empty() && options_.plan != hash)
-      return RefuseRecovery("nothing was changed, because this is not the plan " + options_.plan);
+      return RefuseRecovery(
+          "nothing was changed, because the current plan does not have the hash " + options_.plan);
     return Confirm("This will carry out the plan above, with the losses that it lists.",
                    options_.yes || options_.plan == hash,
                    "to carry out the plan, add --yes, or --plan " + hash);
@@ -833,7 +833,7 @@ class Recovery {
   Status Waive(ShardId id) {
     const Group& group = cluster_.groups.at(id);
     BeginPlan(id);
-    AddLine("waives", "the check-in, which waits: " + group.CheckedIn().reason,
+    AddLine("waives", "the pending check-in: " + group.CheckedIn().reason,
             fmt::format("{} {}", id, group.Generation()));
     AddLine("loses",
             "the writes that it takes from now on, if its disks are an older or a second copy");
@@ -891,7 +891,7 @@ class Recovery {
       };
       Result<RecoveryPlan> done =
           identity::Recover(nodes_, job.request, job.plan, kDrawEntropy, prepare);
-      KIWI_RETURN_IF_ERROR(done.status().WithContext("the recovery has not ended; run it again"));
+      KIWI_RETURN_IF_ERROR(done.status().WithContext("the recovery did not finish; run it again"));
       job.plan = *std::move(done);
       if (client::ConnectOptions& login = access_options_.cluster.connect; !password_.empty()) {
         login.user.clear();

@@ -140,9 +140,9 @@ class Attempt {
     KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
     if (migration["state"].text == "success") return {};
     if (migration["state"].text == "cancelled") {
-      return {StatusCode::kAborted, "somebody has cancelled the migration"};
+      return {StatusCode::kAborted, "the migration was cancelled"};
     }
-    if (contended_) return {StatusCode::kBusy, "another migration has come first"};
+    if (contended_) return {StatusCode::kBusy, "another migration started first"};
 
     KIWI_ASSIGN_OR_RETURN(const bool elected, HasElected(term));
     return {elected ? StatusCode::kNotLeader : StatusCode::kUnavailable,
@@ -393,7 +393,7 @@ Status PreviewAddition(DirectoryClient* directory, const std::string& raft_addre
     sharing += shard.draining ? 0 : 1;
   }
   Print(
-      fmt::format("Would make a shard of these nodes, and move {} there.\n",
+      fmt::format("Would create a shard from these nodes, and move {} there.\n",
                   topology.sharded() ? "about " + DescribeSize(bytes / sharing) : "half the data"),
       {{"bytes", bytes / sharing}});
   return {};
@@ -427,7 +427,7 @@ Status EvenOut(DirectoryClient* directory) {
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
 
-constexpr char kRunAgain[] = "No data are lost. Run the same command again to continue.";
+constexpr char kRunAgain[] = "No data was lost. Run the same command again to continue.";
 
 }  // namespace
 
@@ -454,7 +454,7 @@ Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run,
     // For an unlisted shard, SHARD REMOVE only checks the id: it accepts the id of a removed shard,
     // and refuses one that was never used.
     KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
-    PrintLine(fmt::format("Shard {} is removed already.", id));
+    PrintLine(fmt::format("Shard {} was already removed.", id));
     return {};
   }
   if (id == shards::kFirstShard) {
@@ -476,7 +476,8 @@ Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run,
       Drain(directory, id), fmt::format("{} To keep the shard instead: {} shard drain {} cancel",
                                         kRunAgain, CtlCommand(directory->options(), {first}), id)));
   PrintLine(fmt::format(
-      "Shard {} is removed. Stop its nodes once no client has only their addresses.", id));
+      "Shard {} is removed. Stop its nodes once all clients know the address of another shard.",
+      id));
   return {};
 }
 

@@ -53,8 +53,8 @@ def test_a_diverged_follower_stops_serving_until_it_is_repaired(start_cluster, t
 
     follower.kill()
     check = ctl("check", follower.folder)
-    assert check.returncode == 1 and "have diverged" in check.stderr
-    assert "have diverged" in succeeded(ctl("salvage", follower.folder, tmp_path / "salvaged"))
+    assert check.returncode == 1 and "has diverged" in check.stderr
+    assert "has diverged" in succeeded(ctl("salvage", follower.folder, tmp_path / "salvaged"))
 
     # Without peers, only the stored mark can tell the node.
     for node in cluster.alive():
@@ -112,7 +112,7 @@ def test_a_diverged_last_survivor_can_be_recovered(start_cluster):
         shutil.rmtree(node.folder)
         node.start(wait=False)
     wait_until("they are uninitialized", lambda: all(node.status().get("state") == "uninitialized" for node in lost))
-    assert "have diverged" in try_recover([survivor], "--yes", "--timeout", 3).stdout
+    assert "has diverged" in try_recover([survivor], "--yes", "--timeout", 3).stdout
     wait_until("it accepts its data", lambda: survivor.ask("RAFT.DIVERGENCE", "ACCEPT") == "OK")
     wait_healthy(cluster)
 

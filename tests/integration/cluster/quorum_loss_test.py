@@ -85,7 +85,7 @@ def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, 
 def test_nothing_changes_without_consent_to_the_present_plan(cluster):
     survivor, first, second = lose_majority(cluster)
     plan = re.search(r"--plan (\w+)", refusal(try_recover([survivor])))[1]
-    assert "not the plan" in refusal(try_recover([survivor], "--plan", plan, "--empty"))
+    assert "does not have the hash" in refusal(try_recover([survivor], "--plan", plan, "--empty"))
     assert "generation 1, not 2" in refusal(try_recover([survivor], "--yes", "--generation", 2))
     assert survivor.status()["generation"] == 1 and survivor.status()["state"] != "fenced"
     succeeded(try_recover([survivor], "--plan", plan))

@@ -128,4 +128,4 @@ def test_a_trace_follows_a_write_through_all_nodes(cluster):
     assert re.match(r"│  ├─ \d\d:\d\d:\d\d\.\d{6} +\+0\.000 ms  request received command=set", tree[2]), tree
     assert len(tree) == 1 + 3 + sum(map(len, expected.values())), tree
     unknown = collect("nothing")
-    assert unknown.returncode == 1 and "no node has lines about nothing" in unknown.stderr, unknown
+    assert unknown.returncode == 1 and "no node has log lines for the trace id nothing" in unknown.stderr, unknown

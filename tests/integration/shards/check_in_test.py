@@ -231,7 +231,7 @@ def test_consent_covers_no_slot_that_has_arrived_since(start_shards):
     empty = ("--shard", 2, "--empty")
     plan = refusal(try_recover(shards.servers, *empty)).split()[-1]
     shards.migrate(0, 1, 0, 0)
-    assert "not the plan" in refusal(try_recover(shards.servers, *empty, "--plan", plan))
+    assert "does not have the hash" in refusal(try_recover(shards.servers, *empty, "--plan", plan))
 
 
 def test_slot_that_arrives_while_the_plan_is_shown_keeps_its_keys(start_shards):
@@ -525,7 +525,7 @@ def test_plan_of_a_restore_names_the_slots_that_it_leaves(start_shards, tmp_path
     plan = refusal(try_recover(shards.servers, *restore)).split()[-1]
     shards.migrate(0, 1, 8000, 8191)
     result = try_recover(shards.servers, *restore, "--plan", plan)
-    assert "not the plan" in refusal(result) and "leaves the slots 8000-8191," in result.stdout
+    assert "does not have the hash" in refusal(result) and "leaves the slots 8000-8191," in result.stdout
 
 
 @pytest.mark.parametrize("index", [0, 1])

@@ -57,7 +57,7 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     fill(shards)
     second, third = shards.new_cluster(), shards.new_cluster()
     two, three = start_uninitialized(second.servers + third.servers)
-    assert "Would make" in succeeded(ctl("shard", "add", two, "--dry-run", node=first))
+    assert "Would create" in succeeded(ctl("shard", "add", two, "--dry-run", node=first))
     assert slot_counts(first) == {1: SLOTS}
 
     # A full target stops the command, which continues once there is room.
@@ -94,7 +94,7 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     assert unconfirmed.returncode == 1 and "slots of shard 2" in unconfirmed.stderr and "--yes" in unconfirmed.stderr
     assert not any(shard["draining"] for shard in shard_status(first)["shards"])
     assert "Shard 2 is removed" in succeeded(ctl("shard", "remove", "--yes", 2, node=second.leader()))
-    assert "removed already" in succeeded(ctl("shard", "remove", "--yes", 2, node=first))
+    assert "already removed" in succeeded(ctl("shard", "remove", "--yes", 2, node=first))
     assert "No shard has" in succeeded(ctl(*at, node=first))
     shards.clusters.remove(second)
     check(shards, 2)

@@ -94,7 +94,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     # A source that moves a slot is refused, before anything is deleted.
     ok(masters[0].command("CLUSTER", "SETSLOT", 5, "MIGRATING", masters[1].command("CLUSTER", "MYID")))
     refused = ctl("import", "--flush", source_url(masters[2]), node=shards.leader(0))
-    assert refused.returncode == 1 and "Kiwi is unchanged: the source moves slots" in refused.stderr
+    assert refused.returncode == 1 and "Kiwi is unchanged: the source is migrating slots" in refused.stderr
 
 
 def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, journals, tmp_path):
@@ -206,7 +206,7 @@ def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, no
         ok(source.command("CLUSTER", "DELSLOTS", 0))
         running.start_cutover()
         assert running.wait() != 0
-        running.await_line("the source moves slots")
+        running.await_line("the source is migrating slots")
 
 
 def test_all_shards_are_found_without_info(start_shards, node):

@@ -237,7 +237,7 @@ def test_the_long_pause_begins_only_after_the_sentinels_are_fenced(node, master,
         stall_under_pause(running, node)
         ok(sentinel.command("ACL", "SETUSER", "default", "-sentinel|set"))
         ok(node.command("CLIENT", "UNPAUSE"))
-        assert running.wait() == 1 and "SENTINEL SET fails" in running.said()
+        assert running.wait() == 1 and "SENTINEL SET failed" in running.said()
     calls = [entry[3] for entry in master.command("SLOWLOG", "GET", -1)]
     assert max(int(call[2]) for call in calls if call[:2] == [b"CLIENT", b"PAUSE"]) < DAY_MS
 

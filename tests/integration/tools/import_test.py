@@ -115,7 +115,7 @@ def test_a_file_is_imported(node, reference, client):
     # Once more: what Kiwi has beside goes only if that is asked for.
     client.command("SET", "own", "key")
     done = ctl("import", path, node=node)
-    assert done.returncode == 0 and "Kiwi holds keys already" in done.stderr, done
+    assert done.returncode == 0 and "Kiwi already has keys" in done.stderr, done
     assert client.command("GET", "own") == b"key"
     done = ctl("import", "--flush", "--yes", path, node=node)
     assert done.returncode == 0 and client.command("GET", "own") is None, done
@@ -792,7 +792,7 @@ def test_the_folder_of_an_aof_is_imported(preamble, node, start_reference):
     assert done.returncode == 0, done
     expect_same_contents(node, reference.start())
     done = ctl("import", folder, node=node)
-    assert done.returncode == 1 and "Kiwi is unchanged: Kiwi holds keys already" in done.stderr, done
+    assert done.returncode == 1 and "Kiwi is unchanged: Kiwi already has keys" in done.stderr, done
 
 
 def test_an_aof_is_checked_first_and_its_torn_end_is_listed(node, client, tmp_path):

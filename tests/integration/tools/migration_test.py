@@ -239,7 +239,7 @@ def test_a_migration_from_kvrocks_loses_nothing(node, chance, journals, tmp_path
         for counter in counters:
             counter.finish()
         assert running.finish() == 0 and " keys compared, 0 differences" in running.said()
-        running.await_line("BITFIELD reads other numbers")
+        running.await_line("BITFIELD returns different values")
     expect_all_writes(node, counters)
     ours, theirs = read_as_kvrocks_allows(redis_diff.Client(node.port, 2)), read_as_kvrocks_allows(writer)
     assert ours == theirs, first_difference(ours, theirs)

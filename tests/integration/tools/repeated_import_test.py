@@ -154,7 +154,8 @@ def test_an_old_version_that_cannot_return_is_reported(node, start_reference):
     load_library(node, "own", "taken")
     load_library(source, "z", "g", "taken")
     load_library(source, "a", "moved")
-    assert "the library z: its old version is gone too" in refusal(ctl("import", source_url(source), node=node))
+    said = refusal(ctl("import", source_url(source), node=node))
+    assert "the library z: its old version could not be restored either" in said
 
 
 def test_a_missing_right_to_libraries_stops_the_import_before_it_copies(node, sources):
@@ -188,7 +189,7 @@ def test_a_slot_that_moves_away_and_back_fails_the_import(is_kiwi, node, start_r
             set_slot(servers[new], slot, "IMPORTING", old_id)
             for i in new, old:
                 set_slot(servers[i], slot, "NODE", new_id)
-        assert running.finish() != 0 and "the source moves slots" in running.said()
+        assert running.finish() != 0 and "the source is migrating slots" in running.said()
 
 
 def test_a_password_that_kiwi_gets_during_the_import_stays(node, sources, tmp_path):
