@@ -1,6 +1,6 @@
 // The apply mark names the log record that the previous run was applying when it crashed or hung
-// (raft/node/poison_tracker.h). request::ApplyWatch writes the file, from a signal handler if need
-// be.
+// (raft/node/poison_tracker.h). This file reads the mark. request::ApplyWatch writes it, possibly
+// from a signal handler.
 #pragma once
 
 #include <array>

@@ -92,8 +92,8 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
   return disk;
 }
 
-// Reads the identity file. A directory without data gets a new identity, even if an old file is
-// left.
+// Reads the identity file. A directory without data gets a new disk id, even if it still holds the
+// identity of a former member, because it has none of that member's entries or votes.
 Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const DataPlace place = PlaceOf(options);
   const Result<Identity> stored = ReadIdentity(dir_, keys_);
@@ -119,8 +119,8 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
   // A node without a raft port bootstraps a cluster of its own. The exception is a node with
-  // cluster-enabled that would start from a staged file: it waits for an operator, because as a
-  // clone it could be sent the original cluster's clients.
+  // cluster-enabled that would start from a staged file. It waits for an operator, because clients
+  // of the original cluster could otherwise be routed to the clone.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
@@ -167,6 +167,8 @@ Status DataDir::OpenData(const DataDirOptions& options) {
   return {};
 }
 
+// Opens an empty log and state in memory, so that an uninitialized or damaged node can answer
+// kiwi-ctl and its peers. `damage` is null for an uninitialized node.
 Status DataDir::OpenEmpty(DataDirOptions* options, const Damage* damage) {
   identity::NodeView& disk = unopened_.emplace();
   if (damage != nullptr) {
@@ -237,6 +239,7 @@ void DataDir::FindSurvivingCheckpoint(const StateOptions& options) {
   }
 }
 
+// Checks that the label belongs to this identity, and finishes a quarantine that has begun.
 Status DataDir::ClaimDirectory(const DataDirOptions& options) {
   DataPlace place = PlaceOf(options);
   place.disk_id = identity_.disk;
@@ -286,6 +289,8 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   return CheckLogEnd(summary_, place.log_path, log_->LastIndex());
 }
 
+// Opens the state directory that the log names. The donor of a pending join token copies its staged
+// file there, unless it keeps its own data.
 Status DataDir::OpenState(const DataDirOptions& options) {
   const std::string name = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
   if (label_.phase != DataLabel::Phase::kBeginning && !storage::IsDirectory(dir_ + "/" + name)) {
@@ -318,6 +323,7 @@ Status DataDir::MarkRun(const DataDirOptions& options) {
   return {};
 }
 
+// Loads the checkpoint into a new keyspace, and makes the log consistent with it.
 Status DataDir::Load(const DataDirOptions& options) {
   const bool bootstraps = identity_.pending && !first_membership_.voters.empty();
   const bool begins_empty = bootstraps && !identity_.donates();
@@ -346,8 +352,9 @@ Status DataDir::Load(const DataDirOptions& options) {
   }
   if (label_.phase == DataLabel::Phase::kBeginning) {
     host.meta.membership = first_membership_;
-    // A checkpoint below its membership's index is never sent to other members. So name the index
-    // of the entry that BeginGeneration will add, which they must not miss.
+    // A checkpoint that ends before its membership's index is never sent as a snapshot. Setting
+    // that index to the entry that BeginGeneration will add ensures that no member misses the
+    // entry.
     host.meta.membership.index = loaded_index_ + (bootstraps && identity_.donates() ? 1 : 0);
     // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on
     // disk.
@@ -411,9 +418,10 @@ Status DataDir::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Bootstraps or recovers the cluster as the identity::JoinToken orders. Commits the whole log under
-// the token's membership, which supersedes all membership changes in the log, and then commits the
-// token's commands. If a later start repeats this, it only appends those commands again.
+// Bootstraps or recovers the cluster as the identity::JoinToken specifies. Commits the whole log
+// under the token's membership, which supersedes all membership changes in the log, and then
+// commits the token's commands. If a later start repeats this, it only appends those commands
+// again.
 Status DataDir::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;
@@ -430,8 +438,9 @@ Status DataDir::BeginGeneration() {
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // Drop an apply mark that proves a record was never applied here. With it, this node would skip
-  // as poison a record that the lost members may have acknowledged to a client.
+  // Remove an apply mark which proves that a record was never applied here. The mark would make
+  // this node skip the record as poison, although a lost member may have applied it and replied to
+  // the client.
   if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(
@@ -523,8 +532,8 @@ Status DataDir::SetIdentity(const Identity& identity) {
   return StoreIdentity();
 }
 
-// Writes the identity file. With the log engine `memory`, it is removed instead, unless a join
-// token is pending.
+// With the log engine `memory`, the identity must not outlive the data. So the file exists only
+// while a join token is pending.
 Status DataDir::StoreIdentity() {
   MutexLock lock(label_mu_);
   const Identity now = identity();

@@ -1,4 +1,15 @@
 // DataDir owns one node's data directory: its lock, its small files and its log.
+//
+// Raft is safe only if a node remembers every entry that it has acknowledged and every vote that it
+// has cast. So Open must tell a first start from lost files, and a loss from a wrong option. It
+// reads the identity and the label, opens the log, and loads the checkpoint that the log names,
+// checking each against the ones before. A wrong option is an error. Damage makes Open close
+// everything and try once more, either after it has quarantined the data, or with an empty log and
+// state in memory.
+//
+// A node that may have lost entries records that in a loss mark before it runs, and does not vote
+// while the mark is set. There are two: DataLabel::repairing after damage, and the run mark
+// (log_summary.h) after a machine crash. README.md follows one repair step by step.
 #pragma once
 
 #include <atomic>
@@ -53,9 +64,8 @@ struct LoadedState {
 // Any thread may call the methods, unless they say otherwise.
 class DataDir {
  public:
-  // Locks the directory, carries out a pending order to join or bootstrap a cluster
-  // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log,
-  // and loads the last checkpoint.
+  // Locks the directory, carries out a pending identity::JoinToken, checks that the data belong to
+  // this node (data_label.h), opens the log, and loads the last checkpoint.
   //
   // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized
   // node, or one with damage that no peer can repair, gets an empty log and state in memory that
@@ -71,9 +81,9 @@ class DataDir {
   const std::string& log_path() const { return log_path_; }
   uint64_t disk_id() const { return disk_id_; }
   raft::DurableLog& log() { return *log_; }
-  // Returns the last entry that the checkpoint loaded by Open contains.
+  // Returns the index of the last entry that the checkpoint loaded by Open covers.
   raft::LogIndex loaded_index() const { return loaded_index_; }
-  // Returns true unless the configured log engine is `memory`.
+  // Returns false if the configured log engine is `memory`.
   bool persistent() const { return persistent_; }
   // Returns false if the node is not persistent(), or if Open has substituted an empty log.
   bool log_on_disk() const { return shutdown_marker_.has_value(); }
@@ -113,7 +123,8 @@ class DataDir {
   // fails.
   Status SetIdentity(const Identity& identity) KIWI_EXCLUDES(identity_mu_);
   StagedFile& staged() { return staged_; }
-  // Reads the name of the staged file again and returns it. Describe reports it from now on.
+  // Checks the staged file again, and returns its StagedFile::Name, which Describe reports from now
+  // on. Removes the file if the next start could not read it.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
   // --- Encryption keys ---
@@ -130,8 +141,8 @@ class DataDir {
 
   // Returns true if the disk records that this node may have lost log entries, and must not vote.
   bool loss_marked() const { return loss_marked_.load(std::memory_order_relaxed); }
-  // Sets or clears that record. Requires log_on_disk(). It blocks, and calls must not overlap. A
-  // failure is logged, and leaves loss_marked() unchanged.
+  // Durably records whether this node may have `lost` log entries. Requires log_on_disk(). It
+  // blocks, and calls must not overlap. A failure is logged, and leaves loss_marked() unchanged.
   void PersistLossMark(bool lost);
   // Writes the run mark if a full disk prevented that in Open. Nothing may be written to the log
   // until this succeeds. Requires log_on_disk().
@@ -152,7 +163,7 @@ class DataDir {
   void SavePoisonRecord(std::string_view record) const;
 
  private:
-  // The files that count as damaged if OpenData returns kCorruption. kNone means that the
+  // Says which files count as damaged if OpenData returns kCorruption. kNone means that the
   // checkpoint is intact but cannot be loaded. A copy from another node would fail in the same way,
   // so no repair is tried.
   enum class Suspect : uint8_t { kLog, kState, kNone };
@@ -189,8 +200,8 @@ class DataDir {
   StagedFile staged_;
   raft::Membership first_membership_;  // The first membership of a new log.
   raft::Membership remembered_;
-  // The description of an uninitialized or damaged disk. Set if an empty engine in memory stands in
-  // for it.
+  // Describes an uninitialized or damaged disk. Set only while an empty log and state in memory
+  // stand in for that disk.
   std::optional<identity::NodeView> unopened_;
   // The newest checkpoint that survived damage. It may be in quarantine.
   struct SurvivingCheckpoint {
@@ -202,22 +213,22 @@ class DataDir {
   std::optional<SurvivingCheckpoint> surviving_checkpoint_;
   struct {
     keyspace::Records records;
-    raft::Term term = 0;  // The position at which the users were read.
+    raft::Term term = 0;  // The log position that the users reflect.
     raft::LogIndex index = 0;
   } surviving_;
-  bool persistent_ = true;                     // The configured engine uses the disk.
+  bool persistent_ = true;                     // False with the log engine `memory`.
   std::vector<storage::FolderWatch> folders_;  // The data and log directories.
   Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is stored.
   DataLabel label_;
   mutable Mutex needed_keys_mu_;
-  // A copy of label_.keys.
+  // A copy of label_.keys that can be read while the label is being written.
   std::vector<storage::KeyId> needed_keys_ KIWI_GUARDED_BY(needed_keys_mu_);
-  LogSummary summary_;  // The scrubber keeps its own copy up to date.
+  LogSummary summary_;
   Suspect suspect_ = Suspect::kLog;
   // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The disk records that this node must not vote.
-  std::atomic<bool> repairing_{false};    // A copy of label_.repairing.
+  std::atomic<bool> repairing_{false};    // label_.repairing, or unrepairable damage.
   std::unique_ptr<raft::DurableLog> log_;
   raft::InitialState initial_;  // The log's state when it was opened.
   uint64_t disk_id_ = 0;        // A copy of label_.disk_id.

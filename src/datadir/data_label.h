@@ -1,9 +1,9 @@
-// The label is a small file that says to which node the data in a directory belong
-// (docs/formats.md). It is written before the log and the state are created. So Kiwi does not
-// mistake missing data for a first start when the log's folder is not mounted, the log's engine was
-// changed, or the folder belongs to another node.
+// The label is a small file that records which node owns the data in a directory (docs/formats.md).
+// It is written before the log and the state are created. This keeps Kiwi from mistaking missing
+// data for a first start when the log's folder is not mounted, the log engine was changed, or the
+// folder belongs to another node.
 //
-// At startup, ClaimData decides by this table before anything else is opened or written:
+// At startup, ClaimData applies this table before the log or a state is opened:
 //
 //   label                  log folder   states   decision
 //   none                   empty        none     new data: write the label, create log and state
@@ -40,9 +40,9 @@ inline constexpr char kPoisonRecordFileName[] = "voided-record";
 
 struct DataLabel {
   enum class Phase : uint8_t {
-    kBeginning = 1,  // log and state are being created; nothing was acknowledged yet
+    kBeginning = 1,  // The log and state are being created. Nothing is acknowledged yet.
     kComplete = 2,
-    kQuarantining = 3,  // the data are being moved aside (repair.h)
+    kQuarantining = 3,  // The data are being moved to quarantine (repair.h).
   };
   Phase phase = Phase::kBeginning;
   // The disk id. Encrypted files and entries are bound to it, so a forged label cannot pair a log
@@ -50,8 +50,8 @@ struct DataLabel {
   uint64_t disk_id = 0;
   raft::NodeId node_id = raft::kNoNode;
   std::string log_engine;
-  std::string log_path;  // absolute; empty: log under the data directory
-  // The node has given up damaged data, and must not vote until a leader has replaced them.
+  std::string log_path;  // An absolute path, or empty for the default, <dir>/log.
+  // True if the node has lost data, and must not vote until a leader has caught it up.
   bool repairing = false;
   // The master keys that the log, the checkpoint and the log summary may need. A key is listed
   // before its first use.
@@ -70,19 +70,18 @@ struct DataPlace {
   std::string log_path;
   std::string log_engine;
   raft::NodeId node_id = raft::kNoNode;
-  uint64_t disk_id = 0;  // disk id for new data; 0: a random one
+  uint64_t disk_id = 0;  // The disk id for new data. 0 picks a random one.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
-// Locks the data directory for this server, and creates it if it is missing. kBusy: another server
-// uses it.
+// Locks the data directory for this server, and creates it if it is missing. Returns kBusy if
+// another server uses it.
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir);
 
 // Returns nullopt if there is no label. A kCorruption error names the file.
 Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir);
 // Durable on return. After a crash, either the old or the new label exists.
 Status WriteDataLabel(const std::string& dir, const DataLabel& label);
-// Returns a label for new data at this place.
 DataLabel NewDataLabel(const DataPlace& place);
 
 // Decides whether this node may open the data at `place`, by the table at the top of this file.
@@ -92,7 +91,7 @@ DataLabel NewDataLabel(const DataPlace& place);
 // - kCorruption: the label or the default log folder is lost;
 // - kNotFound: the log folder is empty, but may just be unmounted.
 Result<DataLabel> ClaimData(const DataPlace& place);
-// Returns kConfig if the place lacks a key that the data need.
+// Returns kConfig if place.keys lacks a key that the data need.
 Status CheckKeys(const DataPlace& place, const DataLabel& label);
 // Returns kConfig if the configuration names another log folder than the one that was last used.
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);

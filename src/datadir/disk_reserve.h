@@ -1,7 +1,8 @@
 // Reserves space on the log's disk for recovering from a full disk (docs/decisions/076).
 //
-// A node holds a reserve, and releases it when its log runs out of space. Until it has the reserve
-// again, it accepts only writes that add no data, and writes checkpoints to shorten its log.
+// A node keeps some disk space allocated, and releases it when its log runs out of space. Until it
+// has regained this reserve, it accepts only writes that add no data, and writes checkpoints to
+// shorten its log.
 #pragma once
 
 #include <cstdint>
@@ -41,8 +42,8 @@ class DiskReserve {
   raft::CheckpointScheduler& checkpoints_;
   Mutex mu_;
   storage::ReservedSpace space_ KIWI_GUARDED_BY(mu_);
-  // The log's first index at the last DurableLog::ReleaseAllSpace, which is repeated only after
-  // further compaction.
+  // The log's first index at the last call of DurableLog::ReleaseAllSpace. Another call is useful
+  // only once compaction has advanced that index.
   raft::LogIndex released_index_ KIWI_GUARDED_BY(mu_);
 };
 

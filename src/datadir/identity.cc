@@ -52,7 +52,8 @@ Result<Identity> ReadIdentity(const std::string& dir,
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
-    // This keeps the incomplete join token from being offered to other nodes.
+    // The token's commands are unreadable. Without first_commit, the node does not offer the
+    // incomplete token to other nodes.
     identity.first_commit.reset();
   }
   return identity;

@@ -26,10 +26,10 @@ struct Identity {
   uint64_t disk = 0;
   std::optional<identity::JoinToken> token;  // An uninitialized disk has none.
   raft::NodeId node_id = raft::kNoNode;
-  raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the join token was taken.
+  raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the token was accepted.
   bool pending = false;  // The next start must set up the data for the join token.
-  std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
-  uint64_t fenced_by = 0;
+  std::optional<raft::LogIndex> first_commit;  // The commit index when the generation began.
+  uint64_t fenced_by = 0;                      // The generation that has fenced this disk, or 0.
 
   bool donates() const { return token && token->donor == node_id; }
   bool keeps_log() const { return donates() && token->staged.empty(); }
@@ -46,8 +46,8 @@ struct Identity {
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::JoinToken& token);
 
-// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`,
-// JoinToken::commands is empty.
+// Returns an empty identity if there is no file. A kCorruption error names the file. Without
+// `keys`, JoinToken::commands is empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
 // Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and
@@ -58,8 +58,8 @@ Status WriteIdentity(
 
 // Returns true if there is no data label, no state directory and no log at `place`.
 bool IsUninitialized(const DataPlace& place);
-// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk
-// id than identity.disk are moved to the quarantine (repair.h). Can be repeated after an
+// Empties `place` before a start carries out a pending identity::JoinToken. Data whose disk id
+// differs from identity.disk are moved to quarantine (repair.h). Can be repeated after an
 // interruption.
 Status ClearForToken(const DataPlace& place, const Identity& identity);
 
@@ -76,8 +76,8 @@ class StagedFile {
   // Returns an id of the file's contents for NodeView::staged, or an empty string if there is no
   // file. Fails if this build or these keys cannot read the file.
   Result<std::string> Name(uint64_t feature_level) const;
-  // Appends a piece at `offset`, where 0 begins a new file. An empty piece ends the file, and
-  // checks all its blocks.
+  // Appends a piece. `offset` must be the size written so far, or 0 to begin a new file. An empty
+  // piece completes the file and verifies all its blocks.
   Status Write(uint64_t offset, std::string_view piece);
   // Replaces the staged file with a copy of `stored`, a checkpoint in its on-disk form (possibly
   // encrypted).

@@ -4,10 +4,10 @@
 // The log summary records, outside the log, how far the log has reached and who the members are. It
 // also tells a node with a damaged log where its peers are. It lags the log by a few seconds.
 //
-// The run mark (UncleanShutdownMarker) is for raft.fsync everysec and no. The latest writes are
-// then only in the page cache: they survive a crash of the process, but not of the machine. So such
-// a node stores the machine's boot id in the mark, and clears it when it stops with everything on
-// disk.
+// The run mark (UncleanShutdownMarker) is needed when raft.fsync is `everysec` or `no`. The latest
+// writes are then only in the page cache: they survive a crash of the process, but not of the
+// machine. So such a node stores the machine's boot id in the mark, and clears it when it stops
+// with everything on disk. A start that finds another boot id there knows that writes may be lost.
 #pragma once
 
 #include <cstdint>
@@ -27,8 +27,8 @@ namespace kiwi::datadir {
 inline constexpr char kLogSummaryFileName[] = "log-summary";
 
 struct LogSummary {
-  uint64_t disk_id = 0;        // identifies the log
-  raft::LogIndex durable = 0;  // last entry known to be committed and durable
+  uint64_t disk_id = 0;        // Identifies the log.
+  raft::LogIndex durable = 0;  // The last entry known to be committed and durable.
   raft::Membership membership;
   // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost
   // its data authenticates clients with them.
@@ -54,7 +54,8 @@ Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last);
 
 // Returns `remembered` if it has a higher index than `stored` and the same generation, and
-// otherwise `stored`. That happens after a node has installed an old snapshot.
+// otherwise `stored`. The stored membership can be the older one after a node has installed an old
+// snapshot.
 const raft::Membership& NewerMembership(const raft::Membership& stored,
                                         const raft::Membership& remembered);
 
@@ -63,9 +64,9 @@ const raft::Membership& NewerMembership(const raft::Membership& stored,
 inline constexpr char kShutdownMarkerFileName[] = "run-mark";
 
 struct ShutdownMarkerState {
-  bool running = false;              // some writes may not be on disk
-  bool log_maybe_truncated = false;  // writes may be lost, and no leader has restored them yet
-  std::string boot_id;               // of the machine, while running
+  bool running = false;              // Some writes may not be on disk.
+  bool log_maybe_truncated = false;  // Writes may be lost, and are not yet restored.
+  std::string boot_id;               // The machine's boot id, while `running`.
 
   static auto Fields(auto& s) { return std::tie(s.running, s.log_maybe_truncated, s.boot_id); }
   bool operator==(const ShutdownMarkerState&) const = default;

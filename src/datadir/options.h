@@ -1,4 +1,4 @@
-// The options with which a node opens its data directory and runs on it.
+// The options for opening a data directory, and for the keyspace and the Raft node that run on it.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +27,7 @@ struct StateOptions;
 
 struct ScrubOptions {
   uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
-  int64_t interval_ms = 60'000;         // pause before each pass
+  int64_t interval_ms = 60'000;         // The pause before each pass.
 };
 
 struct DataDirOptions {
@@ -47,9 +47,9 @@ struct DataDirOptions {
   int max_open_files = 256;
   int background_threads = 2;
   int load_threads = 2;
-  // The id of the machine's current boot. If empty, the engine asks the system.
+  // The id of the machine's current boot. If empty, it is read from the operating system.
   std::string boot_id;
-  storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the engine.
+  storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the DataDir.
   std::function<void()> restart_now;              // See SnapshotKeeperOptions::restart_now.
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
@@ -60,7 +60,7 @@ struct DataDirOptions {
 config::Rows DataDirRows(DataDirOptions& o);
 config::Rows KeySourceRows(storage::KeySource& o);
 
-// These functions derive the options of the directory's parts.
+// The options of the directory's parts, derived from DataDirOptions.
 raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options);
 StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id);
 DataPlace PlaceOf(const DataDirOptions& options);

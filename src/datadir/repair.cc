@@ -79,7 +79,7 @@ Status ReadThrough(const storage::Files& files, const std::string& name) {
   return {};
 }
 
-// Returns true if another member may lead this cluster, and so can repair `self`.
+// Returns true if another member can become leader, and could then repair `self`.
 bool OthersMayLead(const raft::Membership& membership, raft::NodeId self) {
   if (membership.Find(self) == nullptr) return false;
   // A node that waits for its first snapshot knows the members, but not their roles.

@@ -1,5 +1,5 @@
 // Moves damaged data aside, so that a node can start without them (docs/decisions/049). The files
-// go to quarantine/<number>/ in the data directory, which keeps at most two such folders.
+// go to quarantine/<number>/ in the data directory. At most two such folders are kept.
 //
 // The DataLabel records each step of a member's repair, so a crash at any moment is harmless:
 //
@@ -24,9 +24,9 @@ namespace kiwi::datadir {
 inline constexpr char kQuarantineDir[] = "quarantine";
 
 struct Damage {
-  Status error;                 // names the damaged file
-  bool in_log = true;           // Otherwise the checkpoint is damaged.
-  raft::Membership membership;  // the newest membership that this node knows
+  Status error;                 // Names the damaged file.
+  bool in_log = true;           // False if the checkpoint is damaged.
+  raft::Membership membership;  // The newest membership that this node knows.
 };
 
 // Starts to quarantine a member's data, and returns true; the caller then opens the directory

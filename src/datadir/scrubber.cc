@@ -17,9 +17,8 @@ using std::chrono::milliseconds;
 
 constexpr milliseconds kLookInterval{100};
 constexpr milliseconds kSummaryInterval{5000};
-constexpr milliseconds kIdleSummaryInterval{1000};  // while nothing is written
-// Each failed Heal() lengthens the pause before the next by kHealPause, up to kHealPausesMax times
-// that.
+constexpr milliseconds kIdleSummaryInterval{1000};  // Applies while nothing is written.
+// After n failures of Heal, the scrubber waits min(n, kHealPausesMax) * kHealPause.
 constexpr milliseconds kHealPause{500};
 constexpr int kHealPausesMax = 120;
 constexpr int kHealsBeforeRestart = 3;

@@ -73,8 +73,8 @@ class Scrubber {
   bool Sleep(Time::duration duration);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
-  // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must
-  // end.
+  // Sleeps long enough to hold the reading of `bytes` to the configured rate. Returns kAborted if
+  // the pass must end.
   Status Pace(uint64_t bytes);
   // Returns true if the node has found corruption while reading the log.
   bool LogReadFailed() const;
@@ -94,14 +94,14 @@ class Scrubber {
   LogSummary summary_ KIWI_GUARDED_BY(summary_mu_);
 
   // Only the scrubber's thread uses these fields.
-  Time::time_point summary_time_;  // when summary_.durable last advanced
+  Time::time_point summary_time_;  // When summary_.durable last advanced.
   raft::LogIndex seen_durable_ = 0;
   uint64_t unpaced_bytes_ = 0;
   bool log_damaged_ = false;
   bool checkpoint_damaged_ = false;
   int failed_heals_ = 0;
 
-  ServiceThread thread_;  // Last, because it uses the other fields.
+  ServiceThread thread_;  // Declared last, because it uses the other fields.
 };
 
 }  // namespace kiwi::datadir

@@ -31,13 +31,13 @@ Status RemoveMirrored(const std::string& path);
 Result<bool> RestoreMirrored(const std::string& path);
 
 struct SmallFileFormat {
-  std::string_view name;  // for error messages
+  std::string_view name;  // Names the file in error messages.
   std::string_view magic;
   uint8_t version = 1;
 
   std::string Wrap(std::string_view body) const;
-  // Returns the body, which points into `bytes`. kCorruption: the bytes are damaged.
-  // kSerialization: they have another version.
+  // Returns the body, which points into `bytes`. Returns kCorruption if the bytes are damaged, and
+  // kSerialization if they have another format version.
   Result<std::string_view> Unwrap(std::string_view bytes) const;
   Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
 

@@ -32,7 +32,7 @@ class Reader : public raft::SnapshotReader {
   size_t chunk_bytes() const { return chunk_bytes_; }
 
  private:
-  const std::shared_ptr<StateStore> store_;  // keeps the directory from being removed
+  const std::shared_ptr<StateStore> store_;  // Keeps the directory from being removed.
   const std::unique_ptr<keyspace::CheckpointFile> file_;
   const raft::SnapshotMeta meta_;
   const size_t chunk_bytes_;

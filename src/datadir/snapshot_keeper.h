@@ -55,17 +55,17 @@ class SnapshotKeeper {
   // being received.
   bool staging() const { return staging_.load(); }
   // Works like OpenSnapshot, but returns the stored bytes, which may be encrypted. A snapshot is
-  // always plain, because its receiver has keys of its own.
+  // always decrypted first, because its receiver has keys of its own.
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Data are disputed if they differ from a peer's, but may be the right ones. OpenCheckpoint then
-  // succeeds although the state is marked as diverged, so that a backup can be taken. Such data
-  // must not be sent to peers.
+  // Data are disputed if they differ from a peer's and it is unknown which copy is correct.
+  // OpenCheckpoint then succeeds although the state is marked as diverged, so that a backup can be
+  // taken. Such data must not be sent to peers.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
-  uint64_t disk_bytes() const { return store()->disk_bytes(); }  // size of the checkpoint
+  uint64_t disk_bytes() const { return store()->disk_bytes(); }  // The size of the checkpoint.
   // See StateStore::CheckFolder.
   Status CheckFolder() const KIWI_EXCLUDES(mu_);
   // Returns true if the checkpoint was opened for a peer or a backup since the last call. The
@@ -85,7 +85,7 @@ class SnapshotKeeper {
 
   mutable Mutex mu_;
   std::shared_ptr<StateStore> store_ KIWI_GUARDED_BY(mu_);
-  keyspace::LazyFree lazy_free_;  // closes and removes replaced states
+  keyspace::LazyFree lazy_free_;  // Closes and removes replaced states in the background.
 };
 
 }  // namespace kiwi::datadir

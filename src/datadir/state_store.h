@@ -1,8 +1,8 @@
 // The state directories, which hold checkpoints.
 //
-// A new node uses the directory `state`. A snapshot from another node is received into `state-<16
-// hex digits>`, and the log records this name when the snapshot replaces the state. Names are never
-// reused.
+// A new node uses the directory `state`. A snapshot from another node is received into a directory
+// named `state-` plus 16 hex digits, and the log records this name when the snapshot replaces the
+// state. Names are never reused.
 #pragma once
 
 #include <atomic>
@@ -32,7 +32,7 @@ namespace kiwi::datadir {
 // in CheckpointMeta::host (docs/formats.md).
 struct CheckpointHost {
   raft::SnapshotMeta meta;  // The index is stored in CheckpointMeta itself.
-  raft::EntryTime clock;    // the replicated clock at that index
+  raft::EntryTime clock;    // The replicated clock at that index.
 
   static auto Fields(auto& h) {
     return std::tie(h.meta.term, h.clock.now_ms, h.clock.unix_offset_ms, h.meta.membership);
@@ -58,13 +58,13 @@ Status RemoveStateDir(const std::string& data_dir, const std::string& name);
 
 struct StateOptions {
   std::string data_dir;
-  bool in_memory = false;                         // nothing is stored on disk
-  storage::FaultInjectionFs* fault_fs = nullptr;  // for tests; must outlive the store
+  bool in_memory = false;                         // Nothing is stored on disk.
+  storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the store.
   // The engine that stores the checkpoints, or nullopt for plain files. The store sets its path and
   // fault_fs.
   std::optional<storage::BackendOptions> backend = std::nullopt;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
-  uint64_t owner = 0;  // The disk id.
+  uint64_t owner = 0;  // The disk id, to which encrypted files are bound.
 };
 
 // One state directory. Shared by the owner of the checkpointer and by snapshots that are being
@@ -82,7 +82,7 @@ class StateStore {
   // Like files(), but binds encrypted files to `role` instead of kCheckpoint. The result must not
   // outlive the store.
   std::unique_ptr<storage::Files> FilesFor(storage::FileRole role) const;
-  uint64_t disk_bytes() const;  // size of the checkpoint
+  uint64_t disk_bytes() const;  // The size of the checkpoint.
   // Creates the folder again if it was deleted.
   Status RestoreFolder() const;
   const std::string& name() const { return name_; }
@@ -111,7 +111,7 @@ class StateStore {
   std::atomic<bool> retired_{false};
   std::atomic<bool> diverged_{false};
   Mutex mark_mu_;                           // Serialises SyncDiverged.
-  std::shared_ptr<storage::Files> stored_;  // the same files as files_, as stored on disk
+  std::shared_ptr<storage::Files> stored_;  // The files underneath files_, not decrypted.
   std::unique_ptr<storage::Files> files_;
   std::optional<storage::FolderWatch> watch_;
 };

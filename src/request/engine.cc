@@ -25,9 +25,10 @@ namespace kiwi::request {
 namespace {
 
 constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
-// A record counts as hung once its CPU time exceeds a fixed minimum, plus a time per unit of
-// apply_work_limit (the slowest unit takes 25 ns), plus a time per byte of the keyspace, since a
-// command may read all data uncharged.
+// A record counts as hung once its CPU time exceeds the sum of three allowances: a fixed minimum, a
+// time per unit of apply_work_limit (the slowest unit takes 25 ns), and a time per byte of the
+// keyspace. The last one is needed because a command may read all data without being charged for
+// it.
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
@@ -99,7 +100,8 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   if (!disk_->log_on_disk()) return;
   reserve_ = std::make_unique<datadir::DiskReserve>(
       disk_->log_path(), datadir::ReserveBytesOf(options), log, &node_->checkpoints());
-  // On a full disk the node begins with a failed log, which resumes like any other.
+  // On a full disk, the node starts with its log marked as failed. ResumeLog then retries, as after
+  // any failed write.
   Status writable = disk_->FlushRunMark();
   if (writable.ok()) writable = log->Sync();
   if (!writable.ok()) node_->driver().SetStorageStatus(writable);
@@ -244,7 +246,7 @@ bool Engine::CheckLossMark() {
 
 void Engine::PersistLossMark() { disk_->PersistLossMark(node_->driver().log_maybe_truncated()); }
 
-// --- users in the log ---
+// --- Users in the log ---
 
 namespace {
 
@@ -282,7 +284,7 @@ Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
   return {};
 }
 
-// --- statistics ---
+// --- Statistics ---
 
 void Engine::AddStats(metrics::Report& out) {
   AddKeyspaceStats(out);
@@ -327,7 +329,8 @@ void Engine::AddKeyspaceStats(metrics::Report& out) {
   memory.Resettable("lazyfreed_objects", keyspace_->background_frees());
 }
 
-// Checkpoints stand for Redis's RDB file, and the Raft log for an AOF that is never rewritten.
+// In these Redis fields, the checkpoint plays the role of the RDB file, and the Raft log that of an
+// AOF that is never rewritten.
 void Engine::AddPersistenceStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoPersistence | metrics::kPageStorage);
   if (!rows) return;

@@ -60,7 +60,8 @@ class Engine {
     first_commands_ = std::move(commands);
   }
 
-  // See identity::ReadUsers. May block.
+  // Returns the newest ACL users that this node knows, encoded as the answer to
+  // identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
   // Rewrites the identity file and the log summary under the current key. Returns kAborted after
   // StopScrubber.
@@ -68,8 +69,8 @@ class Engine {
   // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record
   // crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
-  // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators
-  // are destroyed.
+  // Start and stop the datadir::Scrubber, if the log is on disk. Stop it before the applier's
+  // collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
   // Returns true if the caller must call PersistLossMark, because the node has detected a loss of
@@ -93,8 +94,8 @@ class Engine {
   // Checks that all directories in use still exist. Any thread that may block can call this.
   Status CheckFolders() const;
 
-  // Counts the keys of all databases without waiting. For a locked stripe, it reuses the previous
-  // count.
+  // Counts the keys of all databases without waiting. A stripe that is locked contributes its
+  // previous count.
   uint64_t CountKeys();
   void AddKeyspaceStats(metrics::Report& out);
   void AddPersistenceStats(metrics::Report& out);
