@@ -36,7 +36,7 @@ struct Case {
   const char* refusal = nullptr;  // part of the error message; null if the data are accepted
   Phase phase = Phase::kComplete;
   std::string log_engine = "rocksdb";
-  StatusCode code = StatusCode::kConfig;  // of the refusal
+  StatusCode code = StatusCode::kConfig;  // The code of the refusal.
 };
 
 TEST(DataLabel, DecidesEveryCombination) {

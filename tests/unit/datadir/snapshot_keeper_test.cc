@@ -141,7 +141,7 @@ TEST_P(SnapshotKeeperTest, InstallsWhileClientsReadAndSurvivesARestart) {
   const std::string state = stage->state_dir();
   stage.reset();
 
-  // Its own checkpoints go on in the new directory, and it can send them itself.
+  // It writes its later checkpoints to the new directory, and can send them as snapshots.
   WriteState(*receiver, "after", 200, 501, 4);
   const Digest after = DigestOf(*receiver);
   EXPECT_EQ(receiver->applier().OpenSnapshot(kChunkBytes).value()->meta().index, 501u);
@@ -264,7 +264,7 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     const std::string name = "receiver " + std::to_string(crash_at);
     auto receiver = OpenOnFaultFs(name);
     WriteState(*receiver, "old", 300, 20, 2);
-    // As it was begun, the log of a cluster that has applied 20 entries.
+    // Give the receiver the log of a member that has applied 20 entries.
     raft::SnapshotMeta begun{.index = 20, .term = 2, .membership = {}};
     begun.membership.voters = {1, 2, 3};
     const raft::HardState hard_state{.term = 2, .commit = 20};
