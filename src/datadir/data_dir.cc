@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "commands/shared_state.h"
@@ -82,6 +83,9 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
   }
   disk->lock_ = std::move(lock);
   disk->disk_id_ = disk->label_.disk_id;
+  KIWI_DCHECK(disk->initial_.disk_id == disk->disk_id_, "the log has the label's disk id");
+  KIWI_DCHECK(disk->unopened_ || disk->identity_.disk == disk->disk_id_,
+              "the identity has the label's disk id");
   disk->repairing_ =
       disk->label_.repairing || (disk->unopened_ && !disk->unopened_->uninitialized());
   disk->loss_marked_ = disk->label_.repairing ||
@@ -269,6 +273,8 @@ Status DataDir::ClaimDirectory(const DataDirOptions& options) {
 }
 
 Status DataDir::OpenLog(const DataDirOptions& options) {
+  KIWI_CHECK(label_.phase != DataLabel::Phase::kQuarantining,
+             "a quarantine is finished before a log is opened");
   raft::OpenLogOptions log_options = LogOptionsOf(options);
   log_options.must_exist = label_.phase == DataLabel::Phase::kComplete;
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
@@ -579,6 +585,7 @@ Status DataDir::SetNeededKeys(std::vector<storage::KeyId> keys) {
 // --- Loss marks ---
 
 void DataDir::PersistLossMark(bool lost) {
+  KIWI_DCHECK(log_on_disk(), "only a log on disk has loss marks");
   if (lost == loss_marked_) return;
   Status status = lost ? MarkRepairing(true) : log().Sync();
   if (status.ok() && !lost) status = ClearLossMarks();
@@ -608,6 +615,7 @@ Status DataDir::ClearLossMarks() {
 
 Status DataDir::FlushRunMark() {
   MutexLock lock(label_mu_);
+  KIWI_DCHECK(log_on_disk(), "only a log on disk has a run mark");
   return shutdown_marker_->Flush();
 }
 
