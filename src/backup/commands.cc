@@ -168,11 +168,11 @@ constexpr CommandSpec kBackupCommands[] = {
     Spec("bgsave", BgSave, -1, kOperator | kNoAsyncLoading, kNoKeys,
          {"[SCHEDULE]", "1.0.0", "O(1)", "Starts a durable checkpoint of the keyspace."}),
     Spec("lastsave", LastSave, 1, kLoading | kStale | kFast, kNoKeys,
-         {"", "1.0.0", "O(1)", "Answers when the last checkpoint became durable, in Unix seconds."},
+         {"", "1.0.0", "O(1)", "Returns when the last checkpoint became durable, in Unix seconds."},
          {.categories = kCatAdmin | kCatDangerous, .tips = "nondeterministic_output"}),
     Spec("save", Save, 1, kOperator | kNoAsyncLoading | kNoMulti, kNoKeys,
          {"", "1.0.0", kCheckpointCost,
-          "Makes a checkpoint of the keyspace and answers when it is durable."}),
+          "Writes a checkpoint of the keyspace, and replies once it is durable."}),
 };
 
 constexpr CommandSpec kArchiveSubcommands[] = {
@@ -185,7 +185,7 @@ constexpr CommandSpec kArchiveSubcommands[] = {
     Help("7.0.0"),
     Spec("mark", ArchiveMark, 4, kWithData, kNoKeys,
          {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
-          "Records how far the archive reaches."}),
+          "Records the last log index that the archive holds."}),
 };
 
 constexpr CommandSpec kRaftBackupCommands[] = {

@@ -35,7 +35,7 @@ void Info(Context& ctx) {
 
 constexpr CommandSpec kInfoCommands[] = {
     Spec("info", Info, -1, kLoading | kStale, kNoKeys,
-         {"[section...]", "1.0.0", "O(1)", "Answers the server's figures as text."},
+         {"[section...]", "1.0.0", "O(1)", "Returns the server's state and statistics as text."},
          {.categories = kCatDangerous,
           .tips = "nondeterministic_output request_policy:all_shards response_policy:special"}),
 };

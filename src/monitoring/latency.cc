@@ -286,21 +286,22 @@ constexpr std::string_view kLatencyTips =
 
 constexpr CommandSpec kLatencySubcommands[] = {
     Spec("doctor", LatencyDoctor, 2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
-         {"", "2.8.13", "O(1)", "Says in words what was slow."}, {.tips = kLatencyTips}),
+         {"", "2.8.13", "O(1)", "Explains recent latency spikes in plain text."},
+         {.tips = kLatencyTips}),
     Spec("graph", Graph, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
          {"event", "2.8.13", "O(1)", "Draws the samples of an event."}, {.tips = kLatencyTips}),
     Help("2.8.13"),
     Spec("histogram", Histogram, -2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
          {"[command...]", "7.0.0",
           "O(N) where N is the number of commands with latency information being retrieved.",
-          "Answers how long the calls of commands take."},
+          "Returns a latency histogram for each command."},
          {.tips = kLatencyTips}),
     Spec("history", History, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
-         {"event", "2.8.13", "O(1)", "Answers the samples of an event."}, {.tips = kLatencyTips}),
+         {"event", "2.8.13", "O(1)", "Returns the samples of an event."}, {.tips = kLatencyTips}),
     Spec("latest", Latest, 2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
-         {"", "2.8.13", "O(1)", "Answers the last sample of each event."}, {.tips = kLatencyTips}),
+         {"", "2.8.13", "O(1)", "Returns the last sample of each event."}, {.tips = kLatencyTips}),
     Spec("reset", LatencyReset, -2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
-         {"[event...]", "2.8.13", "O(1)", "Forgets the samples of events."},
+         {"[event...]", "2.8.13", "O(1)", "Discards the samples of events."},
          {.tips = "request_policy:all_nodes response_policy:agg_sum"}),
 };
 

@@ -202,22 +202,22 @@ constexpr std::string_view kMemoryTips =
 
 constexpr CommandSpec kMemorySubcommands[] = {
     Spec("doctor", MemoryDoctor, 2, 0, kNoKeys,
-         {"", "4.0.0", "O(1)", "Says in words what is wrong with the server's memory."},
+         {"", "4.0.0", "O(1)", "Explains the server's memory problems in plain text."},
          {.tips = kMemoryTips}),
     Help("4.0.0"),
     Spec("malloc-stats", MallocStats, 2, kLoading, kNoKeys,
          {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
-          "Answers the allocator's own report."},
+          "Returns the allocator's own report."},
          {.tips = kMemoryTips}),
     Spec("purge", Purge, 2, kLoading, kNoKeys,
          {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
-          "Asks the allocator to give back what is free."},
+          "Asks the allocator to return unused memory to the operating system."},
          {.tips = "request_policy:all_shards response_policy:all_succeeded"}),
     Spec("stats", MemoryStats, 2, 0, kNoKeys,
-         {"", "4.0.0", "O(1)", "Answers the memory figures of the server."}, {.tips = kMemoryTips}),
+         {"", "4.0.0", "O(1)", "Returns the server's memory statistics."}, {.tips = kMemoryTips}),
     Spec("usage", Usage, -3, kReadOnly, SubcommandKey(kKeyRO),
          {"key [SAMPLES count]", "4.0.0", "O(1)",
-          "Answers the bytes that a key takes with its value."},
+          "Returns how many bytes a key and its value occupy."},
          {.determinism = Determinism::kNever, .cost = NoCost}),
 };
 

@@ -153,7 +153,7 @@ constexpr CommandSpec kOnceCommands[] = {
     Spec("once", nullptr, -4, kWrite | kNoScript | kNoMulti | kMovableKeys,
          {.keys = {1, 1, 1}, .key_specs = kOnceKeys, .find_keys = FindOnceKeys},
          {"receipt-key seconds command [arg...]", "7.0.0", "That of the inner command",
-          "Runs a write or a script once, and answers a retry with the stored reply."},
+          "Runs a write or a script once, and returns the stored reply on a retry."},
          {.categories = kCatSlow,
           .growth = OnceGrowth,
           .special = Special::kOnce,

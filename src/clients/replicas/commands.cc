@@ -175,7 +175,7 @@ constexpr CommandSpec kSyncCommands[] = {
     Spec("replconf", ReplConf, -1,
          kAdmin | kNoScript | kLoading | kStale | kAllowBusy | kWhileSubscribed, kNoKeys,
          {"[option value]...", "3.0.0", "O(1)",
-          "Tells what a replica can do, and what it has received."},
+          "Reports a replica's capabilities and the offset that it has received."},
          {.special = Special::kReplconf}),
     Spec("sync", Sync, 1, kReplicates, kNoKeys,
          {"", "1.0.0", "O(N) where N is the size of the data",

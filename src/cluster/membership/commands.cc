@@ -271,7 +271,7 @@ constexpr CommandSpec kNodeSubcommands[] = {
          {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."},
          {.audited = {2, 2, 1}}),
     Spec("replace", NodeReplace, -3, kWithData | kLoading, kNoKeys,
-         {"id [host:port]", "7.0.0", kReplicated, "Gives the place of a member to another disk."}),
+         {"id [host:port]", "7.0.0", kReplicated, "Replaces the disk of a member with a new one."}),
 };
 
 constexpr CommandSpec kRaftCommands[] = {
@@ -392,17 +392,17 @@ constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
 
 constexpr CommandSpec kReplicationCommands[] = {
     Spec("role", Role, 1, kNoScript | kLoading | kStale | kFast, kNoKeys,
-         {"", "2.8.12", "O(1)", "Answers the replication role."},
+         {"", "2.8.12", "O(1)", "Returns whether this node is a master or a replica."},
          {.categories = kCatAdmin | kCatDangerous}),
     Spec("failover", Failover, -1, kAdmin | kNoScript | kStale | kNoMulti, kNoKeys,
          {"[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "6.2.0", "O(1)",
-          "Hands the leadership to another node; returns once that has happened."}),
+          "Transfers leadership to another node. Replies once the transfer is complete."}),
     Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "5.0.0", "O(1)",
-          "Refused but for NO ONE: nodes replicate within their cluster."}),
+          "Accepts only NO ONE, because nodes replicate only within their cluster."}),
     Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "1.0.0", "O(1)",
-          "Refused but for NO ONE: nodes replicate within their cluster."}),
+          "Accepts only NO ONE, because nodes replicate only within their cluster."}),
 };
 
 }  // namespace

@@ -293,7 +293,7 @@ constexpr CommandSpec kDivergenceSubcommands[] = {
          {.for_recovery = true}),
     Help("7.0.0"),
     Spec("repair", DivergenceRepair, 2, kWithData | kLoading, kNoKeys,
-         {"", "7.0.0", kReplicated, "Replaces this node's data with those of the leader."},
+         {"", "7.0.0", kReplicated, "Replaces this node's data with a copy from the leader."},
          {.for_recovery = true}),
 };
 

@@ -430,34 +430,34 @@ constexpr std::string_view kPerArgumentCost =
 
 constexpr CommandSpec kCommandSubcommands[] = {
     Spec("count", Count, 2, kLoading | kStale, kNoKeys,
-         {"", "2.8.13", "O(1)", "Answers how many commands there are."},
-         {.categories = kCatConnection}),
+         {"", "2.8.13", "O(1)", "Returns the number of commands."}, {.categories = kCatConnection}),
     Spec("docs", Docs, -2, kLoading | kStale, kNoKeys,
-         {"[command...]", "7.0.0", kPerCommand, "Answers what commands are for."},
+         {"[command...]", "7.0.0", kPerCommand, "Returns the documentation of commands."},
          {.categories = kCatConnection, .tips = kAnyOrder}),
     Spec("getkeys", GetKeys, -3, kLoading | kStale, kNoKeys,
-         {"command [arg...]", "2.8.13", kPerArgumentCost, "Answers the keys of a command."},
+         {"command [arg...]", "2.8.13", kPerArgumentCost,
+          "Returns the keys that a command call names."},
          {.categories = kCatConnection}),
     Spec("getkeysandflags", GetKeysAndFlags, -3, kLoading | kStale, kNoKeys,
          {"command [arg...]", "7.0.0", kPerArgumentCost,
-          "Answers the keys of a command, and what is done to them."},
+          "Returns the keys that a command call names, and how it accesses them."},
          {.categories = kCatConnection}),
     Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
          {"", "5.0.0", "O(1)", kHelpSummary}, {.categories = kCatConnection}),
     Spec("info", CommandInfo, -2, kLoading | kStale, kNoKeys,
          {"[command...]", "2.8.13", kPerCommand,
-          "Answers arity, flags, keys and categories of commands."},
+          "Returns the arity, flags, key positions and categories of commands."},
          {.categories = kCatConnection, .tips = kAnyOrder}),
     Spec("list", CommandList, -2, kLoading | kStale, kNoKeys,
          {"[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]", "7.0.0",
-          "O(N) where N is the total number of commands", "Answers the names of the commands."},
+          "O(N) where N is the total number of commands", "Returns the names of the commands."},
          {.categories = kCatConnection, .tips = kAnyOrder}),
 };
 
 constexpr CommandSpec kCommandCommands[] = {
     Spec("command", InfoOfAll, -1, kLoading | kStale, kNoKeys,
          {"", "2.8.13", "O(N) where N is the total number of commands",
-          "Tells clients about the commands."},
+          "Describes the commands that the server supports."},
          {.categories = kCatConnection, .subcommands = kCommandSubcommands, .tips = kAnyOrder}),
 };
 

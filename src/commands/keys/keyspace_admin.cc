@@ -48,7 +48,7 @@ constexpr std::string_view kAllSucceeded =
 
 constexpr CommandSpec kKeyspaceAdminCommands[] = {
     Spec("dbsize", DbSize, 1, kReadOnly | kFast | kAllStripes, kNoKeys,
-         {"", "1.0.0", "O(1)", "Answers how many keys the database holds."},
+         {"", "1.0.0", "O(1)", "Returns how many keys the database holds."},
          {.categories = kCatKeyspace, .tips = "request_policy:all_shards response_policy:agg_sum"}),
     Spec("flushall", FlushAll, -1, kWrite | kAllStripes, kNoKeys,
          {"[ASYNC | SYNC]", "1.0.0", "O(N) where N is the total number of keys in all databases",

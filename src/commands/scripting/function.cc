@@ -361,7 +361,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"library", "7.0.0", "O(1)", "Removes a library of functions."},
          {.tips = kToAllShards, .effect = effects::Functions, .audited = {2, 2, 1}}),
     Spec("dump", Dump, 2, kNoScript | kReadsKeyspace, kNoKeys,
-         {"", "7.0.0", kPerFunction, "Answers all libraries as one payload."}),
+         {"", "7.0.0", kPerFunction, "Serializes all function libraries into one payload."}),
     Spec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
@@ -369,7 +369,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
     // kCheap makes FUNCTION KILL run on a net loop, because long-running functions may occupy all
     // workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
-         {"", "7.0.0", "O(1)", "Ends the function that runs."},
+         {"", "7.0.0", "O(1)", "Stops the running function."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),
     Spec("list", List, -2, kNoScript | kReadsKeyspace, kNoKeys,
          {"[LIBRARYNAME pattern] [WITHCODE]", "7.0.0", kPerFunction,
@@ -380,10 +380,10 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {.tips = kToAllShards, .effect = effects::Functions}),
     Spec("restore", ChangeFunctions<Restore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
          {"serialized-value [FLUSH | APPEND | REPLACE]", "7.0.0", kPerFunction,
-          "Stores the libraries of a payload."},
+          "Loads the function libraries in a FUNCTION DUMP payload."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Spec("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
-         {"", "7.0.0", "O(1)", "Answers which function runs and which engines there are."},
+         {"", "7.0.0", "O(1)", "Returns the running function and the available engines."},
          {.tips = "nondeterministic_output request_policy:all_shards response_policy:special"}),
 };
 

@@ -79,7 +79,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
          {"(YES | SYNC | NO) [engine]", "3.2.0", "O(1)", "Sets the debug mode of scripts."}),
     Spec("exists", Exists, -3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
          {"sha1...", "2.6.0", "O(N) where N is the number of scripts asked for",
-          "Answers whether scripts are stored."},
+          "Checks which of the given scripts are stored."},
          {.tips = "request_policy:all_shards response_policy:agg_logical_and"}),
     Spec("flush", ScriptFlush, -2, kNoScript | kStale | kLogged, kNoKeys,
          {"[ASYNC | SYNC]", "2.6.0", "O(N) where N is the number of stored scripts",
@@ -88,7 +88,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
     Help("5.0.0"),
     // kCheap runs SCRIPT KILL on a net loop, because long-running scripts may occupy all workers.
     Spec("kill", ScriptKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
-         {"", "2.6.0", "O(1)", "Ends the script that runs."},
+         {"", "2.6.0", "O(1)", "Stops the running script."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),
     Spec("load", ScriptLoad, 3, kNoScript | kStale | kLogged, kNoKeys,
          {"script", "2.6.0", "O(N) where N is the length of the script", "Stores a script."},

@@ -941,13 +941,13 @@ constexpr std::string_view kGeoSearchCost =
     "O(N+log(M)) where N is the number of members in the cells that cover the area and M that of "
     "all";
 
-constexpr std::string_view kAroundPlace = "Returns the members within a distance of a place.";
+constexpr std::string_view kAroundPlace = "Returns the members within a distance of a position.";
 constexpr std::string_view kAroundMember = "Returns the members within a distance of a member.";
 
 constexpr CommandSpec kGeoCommands[] = {
     Spec("geoadd", Geoadd, -5, kWrite | kDenyOom | kCheap, kUpdatesKey,
          {"key [NX | XX] [CH] (longitude latitude member)...", "3.2.0", "O(log(N)) for each member",
-          "Adds members with their places to a sorted set, or moves them."},
+          "Adds members with their coordinates to a sorted set, or updates their coordinates."},
          {.no_op = {GeoaddChangesNothing}, .events = {'z'}}),
     Spec("geopos", Geopos, -2, kReadOnly, kReadsKey,
          {"key [member...]", "3.2.0", kPerMember,
@@ -955,7 +955,7 @@ constexpr CommandSpec kGeoCommands[] = {
          {.cost = NoCost}),
     Spec("geohash", Geohash, -2, kReadOnly, kReadsKey,
          {"key [member...]", "3.2.0", kPerMember,
-          "Returns the places of members as geohash strings."},
+          "Returns the positions of members as geohash strings."},
          {.cost = NoCost}),
     Spec("geodist", Geodist, -4, kReadOnly, kReadsKey,
          {"key member1 member2 [M | KM | FT | MI]", "3.2.0", "O(1)",

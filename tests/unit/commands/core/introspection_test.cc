@@ -10,7 +10,7 @@ TEST_F(IntrospectionTest, DescribesEveryCommand) {
             "[[\"dbsize\", 1, [readonly, fast], 0, 0, 0, [@keyspace, @read, @fast], "
             "[\"request_policy:all_shards\", \"response_policy:agg_sum\"], [], []], nil]");
   EXPECT_EQ(Do("COMMAND DOCS time"),
-            "[\"time\", [\"summary\", \"Answers the server's clock: Unix seconds and "
+            "[\"time\", [\"summary\", \"Returns the server's clock as Unix seconds and "
             "microseconds.\", \"since\", \"2.6.0\", \"group\", \"server\", \"complexity\", "
             "\"O(1)\"]]");
   EXPECT_EQ(Do("COMMAND LIST FILTERBY PATTERN config|*et"), "[\"config|get\", \"config|set\"]");
