@@ -233,11 +233,12 @@ def test_leveldb_removes_the_tables_of_a_failed_compaction_before_it_needs_space
 
 
 @pytest.mark.slow
-def test_leveldb_frees_a_disk_on_which_its_compactions_fail():
+@pytest.mark.parametrize("size", [90_000, 2_000_000])
+def test_leveldb_frees_a_disk_on_which_its_compactions_fail(size):
     node = SmallDiskServer(SmallDisk(128), {"storage.backend": "leveldb"} | REPORT_UNKNOWN).start()
 
     def only_deletions_are_taken():
-        write_until_refused(node, lambda number: random.randbytes(8), 90_000)
+        write_until_refused(node, lambda number: random.randbytes(8), size)
         return isinstance(node.ask("DEL", "none"), int) and node.ask("SET", "small", 1) != "OK"
     wait_until("only deletions are taken", only_deletions_are_taken, 90)
     wait_until("FLUSHALL is taken", lambda: node.ask("FLUSHALL") == "OK")

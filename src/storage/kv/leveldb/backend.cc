@@ -8,6 +8,7 @@
 #include <leveldb/table.h>
 #include <leveldb/write_batch.h>
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <atomic>
@@ -15,6 +16,7 @@
 #include <cstdarg>
 #include <cstdint>
 #include <cstdlib>
+#include <fstream>
 #include <map>
 #include <memory>
 #include <string>
@@ -26,6 +28,7 @@
 #include "base/coding.h"
 #include "base/mutex.h"
 #include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/bounded_iterator.h"
 #include "storage/kv/factory.h"
 #include "storage/kv/leveldb/env.h"
@@ -260,25 +263,45 @@ size_t MemtableBytes(const BackendOptions& options) {
   return std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
 }
 
-// With `hold`, defers the compaction that LevelDB starts on opening until a memtable is full or
-// flushed.
-class LateCompactionEnv final : public leveldb::EnvWrapper {
+// Returns true if a thread of this process is running, waits for a processor, or waits for a disk.
+bool IsThreadBusy(pid_t thread) {
+  std::ifstream file(fmt::format("/proc/self/task/{}/stat", thread));
+  std::string line;
+  if (!std::getline(file, line)) return false;
+  const size_t name_end = line.rfind(") ");  // The state follows the thread's name.
+  return name_end != std::string::npos && line[name_end + 2] != 'S';
+}
+
+// Controls LevelDB's background work (flushes and compactions), so that it cannot keep a full disk
+// full. LevelDB schedules one piece of work at a time, and runs all pieces on one thread.
+//
+//   - With `hold`, the compaction that LevelDB starts on opening is deferred until a memtable is
+//     full or flushed.
+//   - During CompactAll, the steps of the manual compaction run before any automatic compaction.
+//   - The tables of a failed piece of work are removed at once. LevelDB keeps them until it is
+//     reopened, which happens only after a write has failed. Until then they would take the space
+//     that the next checkpoint needs, and a node that refuses writes may never send that write.
+class CompactionEnv final : public leveldb::EnvWrapper {
  public:
-  LateCompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
+  CompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
       : EnvWrapper(target.get()), owned_(std::move(target)), holding_(hold) {}
+  // The database waits for its own work, but not for the cleanup that follows it.
+  ~CompactionEnv() override {
+    MutexLock lock(mu_);
+    while (unfinished_ > 0) finished_.Wait(mu_);
+  }
 
   void Schedule(void (*work)(void*), void* argument) override {
     MutexLock lock(mu_);
-    // During CompactAll, delay the work by queuing a pause before it. LevelDB runs all work on one
-    // thread, in order.
-    if (manual_ > 0) EnvWrapper::Schedule(Pause, nullptr);
-    if (!holding_) return EnvWrapper::Schedule(work, argument);
-    held_ = work;  // LevelDB schedules one piece of work at a time.
+    work_ = work;
     argument_ = argument;
+    held_ = holding_;
+    if (!held_) Start();
   }
   leveldb::Status NewWritableFile(const std::string& path,
                                   leveldb::WritableFile** result) override {
     if (IsWalPath(path)) Release();
+    NoteNewFile(path);
     return EnvWrapper::NewWritableFile(path, result);
   }
 
@@ -288,7 +311,7 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
   }
   bool holds_work() {
     MutexLock lock(mu_);
-    return held_ != nullptr;
+    return held_;
   }
   // Call before a flush. Starts the deferred compaction if level 0 is so full that the flush would
   // wait for it.
@@ -297,33 +320,103 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
   // Compacts all levels from the top down, so that deleted keys are dropped before they are copied.
-  // LevelDB's automatic compaction may need much more room, and starts unless the next manual step
-  // is already queued. So Schedule adds a pause before each piece of work, which gives that step
-  // time to be queued.
   void CompactAll(leveldb::DB* db) {
+    MutexLock lock(compact_all_mu_);
     ReleaseIfFlushWaits(db);
-    ++manual_;
+    compacting_thread_ = gettid();
     db->CompactRange(nullptr, nullptr);
-    --manual_;
+    compacting_thread_ = 0;
   }
   // Starts the deferred compaction, if any. Call before closing the database, which waits for that
   // compaction.
   void Release() {
     MutexLock lock(mu_);
-    if (held_ != nullptr) EnvWrapper::Schedule(std::exchange(held_, nullptr), argument_);
+    if (std::exchange(held_, false)) Start();
   }
 
  private:
   using Work = void (*)(void*);
 
-  static void Pause(void*) { std::this_thread::sleep_for(std::chrono::milliseconds(20)); }
+  struct NewTable {
+    std::string path;
+    uint64_t manifest_bytes = 0;  // The size of the MANIFEST when the table was created.
+  };
+
+  void Start() KIWI_REQUIRES(mu_) {
+    ++unfinished_;
+    EnvWrapper::Schedule([](void* env) { static_cast<CompactionEnv*>(env)->Run(); }, this);
+  }
+
+  void Run() {
+    Work work = nullptr;
+    void* argument = nullptr;
+    {
+      MutexLock lock(mu_);
+      work = work_;
+      argument = argument_;
+      new_tables_.clear();  // Opening creates tables, too.
+    }
+    AwaitManualStep();
+    work(argument);
+    RemoveAbandonedTables();
+    MutexLock lock(mu_);
+    --unfinished_;
+    finished_.NotifyAll();
+  }
+
+  // Waits until CompactAll, if it is running, has queued its next step. Otherwise LevelDB would
+  // choose an automatic compaction, which may need much more space. LevelDB does not report that a
+  // step is queued, but the end of each piece of work wakes the thread in CompactRange, which
+  // queues the next step and goes back to sleep.
+  void AwaitManualStep() const {
+    for (pid_t thread = compacting_thread_; thread != 0 && IsThreadBusy(thread);
+         thread = compacting_thread_) {
+      std::this_thread::sleep_for(std::chrono::microseconds(100));
+    }
+  }
+
+  void NoteNewFile(const std::string& path) {
+    MutexLock lock(mu_);
+    if (FileName(path).starts_with("MANIFEST-")) manifest_ = path;
+    uint64_t bytes = 0;
+    if (path.ends_with(".ldb") && !manifest_.empty() && GetFileSize(manifest_, &bytes).ok())
+      new_tables_.push_back({.path = path, .manifest_bytes = bytes});
+  }
+
+  // Call after a piece of work. A table becomes part of the database through an edit in the
+  // MANIFEST, so the work has abandoned a table if the MANIFEST has not grown since its creation.
+  void RemoveAbandonedTables() {
+    std::vector<NewTable> tables;
+    std::string manifest;
+    {
+      MutexLock lock(mu_);
+      tables.swap(new_tables_);
+      manifest = manifest_;
+    }
+    uint64_t bytes = 0;
+    if (tables.empty() || !GetFileSize(manifest, &bytes).ok()) return;
+    for (const NewTable& table : tables) {
+      if (table.manifest_bytes != bytes || !FileExists(table.path)) continue;
+      // Truncate the file first. LevelDB keeps it open, so removing it would free no space.
+      leveldb::WritableFile* file = nullptr;
+      (void)EnvWrapper::NewWritableFile(table.path, &file);
+      const std::unique_ptr<leveldb::WritableFile> truncated(file);
+      (void)RemoveFile(table.path);
+    }
+  }
 
   const std::unique_ptr<leveldb::Env> owned_;
-  std::atomic<int> manual_{0};  // calls of CompactAll in progress
+  Mutex compact_all_mu_;                     // Serializes CompactAll.
+  std::atomic<pid_t> compacting_thread_{0};  // The thread in CompactAll, or 0.
   Mutex mu_;
+  CondVar finished_;
   bool holding_ KIWI_GUARDED_BY(mu_);
-  Work held_ KIWI_GUARDED_BY(mu_) = nullptr;
+  bool held_ KIWI_GUARDED_BY(mu_) = false;  // True while work_ is deferred.
+  Work work_ KIWI_GUARDED_BY(mu_) = nullptr;
   void* argument_ KIWI_GUARDED_BY(mu_) = nullptr;
+  int unfinished_ KIWI_GUARDED_BY(mu_) = 0;  // Calls of Run that are queued or running.
+  std::string manifest_ KIWI_GUARDED_BY(mu_);
+  std::vector<NewTable> new_tables_ KIWI_GUARDED_BY(mu_);  // Created by the current work.
 };
 
 // Resources that a database uses and that must outlive it.
@@ -338,7 +431,7 @@ struct Resources {
   std::string path;
   NullLogger logger;
   WalOrder wals;
-  std::unique_ptr<LateCompactionEnv> env;
+  std::unique_ptr<CompactionEnv> env;
   std::unique_ptr<leveldb::Cache> cache;
 };
 
@@ -365,15 +458,6 @@ class LevelCursor {
   std::unique_ptr<View> view_;
   std::unique_ptr<leveldb::Iterator> it_;
 };
-
-leveldb::ReadOptions NativeRead(const ReadOptions& options) {
-  leveldb::ReadOptions native;
-  native.verify_checksums = true;
-  if (options.snapshot != nullptr) {
-    native.snapshot = static_cast<const LevelSnapshot*>(options.snapshot)->native();
-  }
-  return native;
-}
 
 class LevelEngine final : public DiskEngine {
  public:
@@ -476,10 +560,21 @@ class LevelEngine final : public DiskEngine {
     native.sync = sync;
     const leveldb::Status s = db_->Write(native, batch);
     // If the memtable is full, the next write flushes it, and must not wait for the deferred
-    // compaction. MemoryBytes includes the block cache, so this may trigger early.
-    LateCompactionEnv& env = *resources_->env;
+    // compaction. MemoryBytes includes the block cache, so reads leave the cache empty while the
+    // compaction is deferred. Otherwise a few large blocks would start it too early.
+    CompactionEnv& env = *resources_->env;
     if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
     return FromLevel(s);
+  }
+
+  leveldb::ReadOptions NativeRead(const ReadOptions& options) const {
+    leveldb::ReadOptions native;
+    native.verify_checksums = true;
+    native.fill_cache = !resources_->env->holds_work();  // See WriteNative.
+    if (options.snapshot != nullptr) {
+      native.snapshot = static_cast<const LevelSnapshot*>(options.snapshot)->native();
+    }
+    return native;
   }
 
   uint64_t MemoryBytes() const {
@@ -551,7 +646,7 @@ Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
   auto resources = std::make_unique<Resources>();
   resources->path = options.path;
-  resources->env = std::make_unique<LateCompactionEnv>(
+  resources->env = std::make_unique<CompactionEnv>(
       NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
                   options.fault_fs, &resources->wals),
       !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy());

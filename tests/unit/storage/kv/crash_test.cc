@@ -14,6 +14,7 @@
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/factory.h"
 #include "testing/temp_dir.h"
+#include "testing/wait.h"
 
 namespace kiwi::storage {
 namespace {
@@ -353,6 +354,30 @@ TEST_P(Crash, SurvivesFullDiskInBackgroundWork) {
   ASSERT_TRUE(Put("b", "1", true).ok());
   PowerCut();
   EXPECT_GE(Consecutive(), acknowledged);
+}
+
+// A node that refuses writes may never call Resume(), but needs the space for its next checkpoint.
+TEST_P(Crash, FailedCompactionFreesItsTablesWithoutResume) {
+  if (GetParam() != "leveldb") GTEST_SKIP() << "only the adapter of LevelDB removes tables";
+  backend_.reset();
+  write_buffer_bytes_ = 32 << 20;
+  Open();
+  for (int i = 0; i < 600; ++i) ASSERT_TRUE(Put(std::to_string(i), std::string(10000, 'x')).ok());
+  ASSERT_TRUE(backend_->Flush().ok());
+  ASSERT_TRUE(Put("0", "newer").ok());  // A second table that overlaps the first.
+  ASSERT_TRUE(backend_->Flush().ok());
+  const uint64_t bytes_max = backend_->GetStats().disk_bytes + 100'000;
+
+  fault_fs_.faults().LimitSpace(3 << 20);
+  ASSERT_EQ(backend_->Compact().code(), StatusCode::kNoSpace);
+  EXPECT_TRUE(testing::Eventually([&] { return backend_->GetStats().disk_bytes < bytes_max; }));
+  EXPECT_EQ(Consecutive(), 600);
+
+  fault_fs_.faults().UnlimitSpace();
+  ASSERT_TRUE(backend_->Resume().ok());
+  PowerCut();
+  EXPECT_EQ(Get("0"), "newer");
+  EXPECT_EQ(Consecutive(), 600);
 }
 
 TEST_P(Crash, FlippedBitsNeverReturnWrongData) {
