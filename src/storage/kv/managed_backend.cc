@@ -38,8 +38,8 @@ class ClosedSnapshot final : public Snapshot {
   View view_;
 };
 
-// Checks that the disk has room to open the engine, which rewrites its write-ahead logs and creates
-// small files.
+// Checks that the disk has enough space to open the engine, which rewrites its write-ahead logs and
+// creates small files.
 Status CheckSpaceToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
@@ -174,8 +174,8 @@ Status ManagedBackend::Resume() {
                                         full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
-  // Retry the compaction that found the disk full. Opening has flushed the deletions, so it may
-  // need less room.
+  // Retry the compaction that found the disk full. Opening has flushed the deletions, so the
+  // compaction may now need less space.
   if (failure_.ok() && compaction_due_.exchange(false)) return failure_.Record(engine_->Compact());
   return failure_.Get();
 }

@@ -494,8 +494,8 @@ class LevelEngine final : public DiskEngine {
   // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
   // range is a flush. CompactRange returns no status, so an empty write fetches any error.
   Status Flush() override {
-    // On a nearly full disk, call Compact instead. It needs less room than the automatic compaction
-    // that follows a flush.
+    // On a nearly full disk, call Compact instead. It needs less space than the automatic
+    // compaction that follows a flush.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasSpaceForCopy())
       return Compact();
     resources_->env->ReleaseIfFlushWaits(db_.get());
@@ -632,8 +632,8 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
       fmt::format("{}/{} is missing: the file or the end of the MANIFEST was lost", path, name)};
 }
 
-// Removes the tables that a failed compaction has left. LevelDB does so only after opening, but may
-// need their space to open.
+// Removes the tables that an interrupted compaction has left behind. LevelDB removes them only
+// after opening, but may need their space in order to open.
 void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
   const DiskFiles files(options.path, options.fault_fs);
   for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));
