@@ -1,7 +1,7 @@
 set(common_headers
-  <algorithm> <array> <atomic> <chrono> <cmath> <condition_variable> <cstdint> <cstring> <deque>
-  <filesystem> <functional> <limits> <map> <memory> <mutex> <optional> <set> <span> <string>
-  <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
+  <algorithm> <array> <atomic> <bitset> <charconv> <chrono> <cmath> <condition_variable> <cstdint> <cstring> <deque>
+  <filesystem> <fstream> <functional> <limits> <list> <map> <memory> <mutex> <optional> <set> <span> <string>
+  <string_view> <thread> <unordered_map> <unordered_set> <utility> <variant> <vector> <spdlog/fmt/fmt.h>)
 
 # Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
 # up to 16 of them together, so their private names must differ (docs/decisions/022).
@@ -19,13 +19,16 @@ set_source_files_properties(${replaceable_sources} PROPERTIES SKIP_UNITY_BUILD_I
 set_source_files_properties(base/scheduler/priority_channel.cc PROPERTIES
                             COMPILE_OPTIONS $<$<NOT:$<CONFIG:Debug>>:-O2> SKIP_PRECOMPILE_HEADERS ON)
 
-# kiwi_library(<folder> [HOT <regex>] [COLD <regex>] LIBRARIES <target>...)
+# kiwi_library(<folder> [HOT <prefix>...] [COLD <prefix>...] LIBRARIES <target>...)
 #
 # Defines the static library kiwi_<folder>. Only code whose speed clients can notice is fully optimised, because that
-# doubles its compile time (docs/decisions/022). These are the sources whose path below `folder` matches HOT but not
-# COLD. They form the object library kiwi_<folder>_hot, and become a part of the static library too.
+# doubles its compile time (docs/decisions/022). These are the sources whose path below `folder` begins with a prefix
+# in HOT ("." matches all), but with none in COLD. They form the object library kiwi_<folder>_hot, and become a part of
+# the static library too.
 function(kiwi_library folder)
-  cmake_parse_arguments(ARG "" "HOT;COLD" "LIBRARIES" ${ARGN})
+  cmake_parse_arguments(ARG "" "" "HOT;COLD;LIBRARIES" ${ARGN})
+  list(JOIN ARG_HOT | ARG_HOT)
+  list(JOIN ARG_COLD | ARG_COLD)
   file(GLOB_RECURSE cold CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} ${folder}/*.cc)
   list(REMOVE_ITEM cold ${folder}/main.cc)
   set(hot "")
@@ -48,7 +51,9 @@ function(kiwi_library folder)
     target_include_directories(${name}_hot PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
     target_link_libraries(${name}_hot PRIVATE ${ARG_LIBRARIES})
     target_sources(${name} PRIVATE $<TARGET_OBJECTS:${name}_hot>)
-    set_property(GLOBAL APPEND PROPERTY KIWI_HOT_OBJECTS $<TARGET_OBJECTS:${name}_hot>)
+    if(NOT folder STREQUAL "ctl")
+      set_property(GLOBAL APPEND PROPERTY KIWI_HOT_OBJECTS $<TARGET_OBJECTS:${name}_hot>)
+    endif()
     list(APPEND targets ${name}_hot)
   endif()
   foreach(target IN LISTS targets)
@@ -69,7 +74,7 @@ endfunction()
 function(kiwi_server_executable name)
   # The linker keeps the first copy that it sees of an inline function, so the optimised objects go first.
   get_property(hot_objects GLOBAL PROPERTY KIWI_HOT_OBJECTS)
-  add_executable(${name} ${ARGN} ${hot_objects} $<TARGET_OBJECTS:kiwi_server_main>)
+  add_executable(${name} ${ARGN} ${hot_objects} ${PROJECT_SOURCE_DIR}/src/server/main.cc)
   target_link_libraries(${name} PRIVATE kiwi_server)
   if(NOT KIWI_SANITIZE)  # Sanitizers bring their own allocator.
     target_link_libraries(${name} PRIVATE deps::jemalloc)
@@ -95,15 +100,19 @@ function(kiwi_embed_files target name)
 endfunction()
 
 # The libraries, in the order of README.md. Each links only libraries above it.
-kiwi_library(base HOT . COLD "build|host|log_file|process|metrics/report|scheduler/scaler"
+kiwi_library(base HOT . COLD build host log process metrics/report scheduler/scaler
              LIBRARIES deps::concurrentqueue deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::prometheus
                        deps::spdlog deps::xxhash Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
-kiwi_library(storage HOT . LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
+kiwi_library(storage HOT . COLD crypt/key_file fs/directory_lock fs/fault_injection_fs kv/backend_files kv/factory
+                                kv/recovery_check kv/leveldb/ kv/rocksdb/
+             LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
 kiwi_library(config LIBRARIES kiwi_storage deps::inih)
 kiwi_library(net HOT . LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
-kiwi_library(keyspace HOT . COLD "settings" LIBRARIES kiwi_config deps::lz4)
-kiwi_library(commands HOT . LIBRARIES kiwi_keyspace kiwi_net deps::lua)
+kiwi_library(keyspace HOT . LIBRARIES kiwi_config deps::lz4)
+kiwi_library(commands HOT . COLD acl/commands acl/file acl/rules core/introspection core/redact
+                                 keys/keyspace_admin scripting/function scripting/script.cc shared_state
+             LIBRARIES kiwi_keyspace kiwi_net deps::lua)
 if(KIWI_SANITIZE STREQUAL "fuzzer")
   target_compile_definitions(kiwi_commands_hot PRIVATE KIWI_HEAP_REDZONES)
 endif()
@@ -117,26 +126,26 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lu
                _Z12luaD_precallP9lua_StateP10lua_TValuei _Z12luaD_poscallP9lua_StateP10lua_TValue)
   target_link_options(kiwi_commands INTERFACE LINKER:--wrap=${symbol})
 endforeach()
-kiwi_library(raft HOT . COLD "identity/" LIBRARIES kiwi_net deps::lz4)
+kiwi_library(raft HOT . COLD identity/ core/confchange core/invariants log/open_log node/entry_trace
+                             node/node_options snapshot/ transport/call_hub transport/handshake
+             LIBRARIES kiwi_net deps::lz4)
 kiwi_library(datadir LIBRARIES kiwi_commands kiwi_raft)
-kiwi_library(clients HOT . COLD "sentinel/" LIBRARIES kiwi_datadir)
-kiwi_library(request HOT . COLD "engine" LIBRARIES kiwi_clients)
-kiwi_library(cluster LIBRARIES kiwi_request)
+kiwi_library(clients HOT . COLD sentinel/ replicas/commands replicas/data_file LIBRARIES kiwi_datadir)
+kiwi_library(request HOT . COLD engine memory/client_evictor memory/usage request_path LIBRARIES kiwi_clients)
+kiwi_library(cluster HOT membership/peer_router shards/log/migration_log shards/migration/key_reader shards/publish/
+             LIBRARIES kiwi_request)
 kiwi_library(backup LIBRARIES kiwi_cluster)
 kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js
                  ${chartjs_INCLUDE_DIR}/chart.min.js)
-kiwi_library(server LIBRARIES kiwi_backup kiwi_monitoring)
-kiwi_library(ctl LIBRARIES kiwi_server deps::cli11)
+kiwi_library(server HOT loop_driver LIBRARIES kiwi_backup kiwi_monitoring)
+kiwi_library(ctl HOT import/pipeline import/replayer import/replica_feed LIBRARIES kiwi_server deps::cli11)
 
-add_library(kiwi_server_main OBJECT server/main.cc)
-target_link_libraries(kiwi_server_main PRIVATE kiwi_server)
-target_compile_options(kiwi_server_main PRIVATE $<IF:$<CONFIG:Debug>,-O0,-Og>)
-target_precompile_headers(kiwi_server_main REUSE_FROM kiwi_base)
 kiwi_server_executable(kiwi-server)
 
-add_executable(kiwi-ctl ctl/main.cc)
+get_property(hot_objects GLOBAL PROPERTY KIWI_HOT_OBJECTS)
+add_executable(kiwi-ctl ${hot_objects} $<TARGET_OBJECTS:kiwi_ctl_hot> ctl/main.cc)
 target_link_libraries(kiwi-ctl PRIVATE kiwi_ctl)
 target_compile_options(kiwi-ctl PRIVATE $<IF:$<CONFIG:Debug>,-O0,-Og>)
 target_precompile_headers(kiwi-ctl REUSE_FROM kiwi_base)

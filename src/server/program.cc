@@ -1,0 +1,310 @@
+#include "server/program.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <csignal>
+#include <cstdio>
+#include <functional>
+#include <set>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "backup/backup.h"
+#include "base/build.h"
+#include "base/fault/poison.h"
+#include "base/log.h"
+#include "base/process.h"
+#include "base/thread.h"
+#include "commands/core/renames.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "config/command_line.h"
+#include "config/config.h"
+#include "datadir/data_label.h"
+#include "monitoring/metrics_service.h"
+#include "request/engine.h"
+#include "server/descriptors.h"
+#include "server/faults.h"
+#include "server/options.h"
+#include "server/server.h"
+#include "server/service.h"
+#include "server/tables.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr int kRestart = -1;  // Run returns this instead of an exit code to ask for a restart.
+
+int Fail(const Status& status) {
+  std::fprintf(stderr, "kiwi-server: %s\n", std::string(status.message()).c_str());
+  return 1;
+}
+
+// Exits the process if the shutdown takes too long, for example because of an endless command or a
+// hung disk. That is safe, because acknowledged writes are in the log. Construct it before the
+// objects whose destructors may hang.
+class ExitDeadline {
+ public:
+  void Begin(int64_t ms) {
+    const Status started = thread_.StartLoop("kiwi-exit", [this, ms] { Run(ms); });
+    if (!started.ok()) {
+      KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
+    }
+  }
+  // Makes a forced exit use the exit code 0. Call it once the Raft log is closed cleanly, because
+  // the rest of the shutdown only frees memory.
+  void LogIsClosed() { exit_code_ = 0; }
+
+ private:
+  void Run(int64_t ms) {
+    if (!thread_.Sleep(std::chrono::milliseconds(ms))) return;
+    alarm(1);  // Kills the process if writing the next line hangs too.
+    KIWI_LOG(kWarn, "shutdown takes longer than {} ms, exiting with work unfinished", ms);
+    FlushLog();
+    _exit(exit_code_);
+  }
+
+  std::atomic<int> exit_code_{1};
+  ServiceThread thread_;  // Declared last, because the thread uses exit_code_.
+};
+
+// Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed
+// standard error would write its log into whatever file was opened first.
+void OpenStandardDescriptors() {
+  int fd = 0;
+  while (fd >= 0 && fd <= STDERR_FILENO) fd = open("/dev/null", O_RDWR);
+  if (fd >= 0) close(fd);
+}
+
+// Waits for a signal that stops or restarts the server, and returns it. While waiting, reloads
+// certificates that have changed.
+//
+// SIGHUP, and SIGUSR1 from another process, do not stop the server, because closed terminals and
+// log rotation send them. They are logged, which also creates the new log file after a rotation.
+int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
+  constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
+  for (;;) {
+    siginfo_t info{};
+    const int received = sigtimedwait(&signals, &info, &kRefreshInterval);
+    if (received < 0 || received == SIGHUP) certificates->Refresh(/*always=*/received == SIGHUP);
+    if (received < 0) continue;
+    const bool own = info.si_pid == getpid();
+    if (received != SIGHUP && (received != SIGUSR1 || own)) return received;
+    KIWI_LOG(kInfo, "ignored a signal that does not stop the server signal={} from_pid={}",
+             received, info.si_pid);
+  }
+}
+
+// Reads the configuration as a restart would. Returns an error if the restart would fail, or would
+// not find the data that this process is using.
+Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
+                                            const config::Config& running,
+                                            const raft::Membership& remembered) {
+  KIWI_ASSIGN_OR_RETURN(const auto next, config::Config::Load(line));
+  KIWI_RETURN_IF_ERROR(CheckWriteAccess(*next));
+  for (const std::string_view option : {"dir", "raft.log-dir", "storage.backend", "raft.node-id"}) {
+    if (next->Find(option) != running.Find(option))
+      return Status(StatusCode::kConfig, next->Where(option) + " has changed since the start");
+  }
+  KIWI_ASSIGN_OR_RETURN(ServerOptions options, CheckedServerOptions(*next));
+  KIWI_RETURN_IF_ERROR(LoadKeys(*next, &options));
+  KeepHostName(remembered, &options);
+  KIWI_RETURN_IF_ERROR(ConfigureTls(*next, options));
+  return membership::NextStart{options.peers, options.engine.keys};
+}
+
+// Before a first start, logs a warning for each RDB file or AOF in the data directory or in the
+// working directory, which is where Redis keeps them by default. Kiwi does not load such files.
+void WarnOfRedisFiles(const config::Config& config) {
+  const std::string dir = *config.Find("dir");
+  if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
+  const std::set<std::string> names = {*config.Find("dbfilename"), *config.Find("appenddirname"),
+                                       *config.Find("appendfilename")};
+  std::set<std::string> found;
+  for (const std::string& folder : {dir, std::string(".")}) {
+    for (const std::string& name : storage::NamesIn(folder)) {
+      if (names.contains(name) || name == "appendonlydir" || name.ends_with(".rdb") ||
+          name.ends_with(".aof")) {
+        found.insert(storage::AbsolutePath(folder + "/" + name));
+      }
+    }
+  }
+  for (const std::string& path : found) {
+    KIWI_LOG(kWarn,
+             "starting without the data of Redis or Valkey that lie here; load them with "
+             "`kiwi-ctl import FILE` file=\"{}\"",
+             path);
+  }
+}
+
+int CheckConfig(const config::CommandLine& line) {
+  const Result<std::unique_ptr<config::Config>> config = config::Config::Load(line);
+  if (!config.ok()) return Fail(config.status());
+  if (const Status s = CheckWriteAccess(**config); !s.ok()) return Fail(s);
+  if (const Status s = CheckedServerOptions(**config).status(); !s.ok()) return Fail(s);
+  for (const std::string& warning : (*config)->warnings()) std::printf("%s\n", warning.c_str());
+  std::puts("the configuration is valid");
+  return 0;
+}
+
+Status MaybeRestore(const config::CommandLine& line, const ServerOptions& options, Clock* clock) {
+  if (line.restore_from.empty()) return {};
+  KIWI_ASSIGN_OR_RETURN(const backup::Target until,
+                        backup::ParseTarget(line.until_index, line.until_time));
+  return backup::StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
+                            options.peers.sets_users ? &options.users : nullptr, clock);
+}
+
+// Re-executes this program. The new process image inherits the blocked signals. Returns only on
+// failure.
+int Restart(std::vector<std::string> args) {
+  std::vector<char*> argv;
+  argv.reserve(args.size() + 1);
+  for (std::string& arg : args) argv.push_back(arg.data());
+  argv.push_back(nullptr);
+  KIWI_LOG(kInfo, "restarting");
+  FlushLog();
+  execv("/proc/self/exe", argv.data());
+  std::perror("kiwi-server cannot restart itself");
+  return 1;
+}
+
+int Run(const config::CommandLine& line, const std::vector<std::string>& restart_args) {
+  // Block the signals before any thread starts, so that only WaitForEnd receives them.
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGTERM);
+  sigaddset(&signals, SIGINT);
+  sigaddset(&signals, SIGHUP);
+  sigaddset(&signals, SIGUSR1);  // The process sends it to itself to restart.
+  pthread_sigmask(SIG_BLOCK, &signals, nullptr);
+  std::signal(SIGPIPE, SIG_IGN);
+  std::signal(SIGXFSZ, SIG_IGN);  // A write beyond `ulimit -f` then fails with an error.
+
+  Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
+  if (!loaded.ok()) return Fail(loaded.status());
+  config::Config& config = **loaded;
+  Service service(config);
+  if (const Status s = service.Detach(); !s.ok()) return Fail(s);
+  if (const Status s = InitLog(config.Read(ServiceRows).log()); !s.ok()) return Fail(s);
+  KIWI_LOG(kInfo, "starting kiwi-server version={} build={} pid={} config=\"{}\"", kKiwiVersion,
+           BuildId(), getpid(), config.file());
+  for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{}", warning);
+
+  if (line.restore_from.empty()) WarnOfRedisFiles(config);
+  Result<ServerOptions> checked = CheckedServerOptions(config);
+  if (!checked.ok()) return Fail(checked.status());
+  ServerOptions& options = *checked;
+  commands::Renames::SetLocal(options.renames);
+  if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
+  if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
+  if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
+  if (const Status s = lua::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
+  // Give the metrics endpoint its own TLS setup while the data is loading. The server's setup
+  // checks the certificates against the node's host name, which is known only after loading.
+  const ServerOptions without_cluster;
+  if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
+    if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);
+  }
+  monitoring::LoadingEndpoint loading;
+  if (const Status s = loading.Start(options.metrics, without_cluster.tls); !s.ok()) return Fail(s);
+  std::unique_ptr<Faults> faults;
+  FaultOptions fault_options = config.Read(FaultRows);
+  fault_options.node = options.engine.node.core.id;
+  if (fault_options.enabled) {
+    faults = std::make_unique<Faults>(&SystemClock(), fault_options);
+    options.engine.fault_fs = faults->fault_fs();
+    if (options.cluster) options.cluster->transport.faults = &faults->links();
+  }
+  Clock& clock = faults ? faults->clock() : SystemClock();
+  options.engine.restart_now = [&restart_args] { Restart(restart_args); };
+  if (const Status s = MaybeRestore(line, options, &clock); !s.ok()) return Fail(s);
+  Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
+  if (!engine.ok()) return Fail(engine.status());
+  (*engine)->StartWatch(restart_args);
+  if (fault_options.poison) fault::EnablePoison();
+  KeepHostName((*engine)->disk().remembered_membership(), &options);
+  if (const Status s = ConfigureTls(config, options); !s.ok()) return Fail(s);
+  net::Resolver resolver;
+  if (options.cluster)
+    membership::WarnIfNotListening(*options.cluster, options.acceptor.listener.bind, &resolver);
+
+  ExitDeadline deadline;
+  Server server(options, std::move(*engine), &config, &clock,
+                {.request_shutdown = [] { kill(getpid(), SIGTERM); },
+                 .request_restart = [] { kill(getpid(), SIGUSR1); },
+                 .loaded = [&loading] { loading.Stop(); },
+                 .faults = faults.get()});
+  Components& parts = server.parts();
+  parts.membership.identity.SetNextStart(
+      [&] { return ReadNextStart(line, config, parts.engine->disk().remembered_membership()); });
+  BindSettings(&config, &server);
+  if (const Status s = server.Start(); !s.ok()) return Fail(s);
+  if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);
+  for (const std::string& address : parts.acceptor.ports().addresses()) {
+    KIWI_LOG(kInfo, "ready to accept connections address={}", address);
+  }
+
+  const int received = WaitForEnd(signals, options.tls.get());
+  KIWI_LOG(kInfo, "shutting down signal={}", received);
+  // A restart has no deadline, because a forced exit would leave the server down.
+  if (received != SIGUSR1) {
+    parts.engine->applier().watch().CancelRestart();
+    deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
+    service.AnnounceStopping();
+  }
+  if (received == SIGUSR1) parts.acceptor.ports().KeepAcrossExec();
+  server.Stop();
+  if (received == SIGUSR1) return kRestart;
+  if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
+  parts.engine->LeaveMemory();
+  KIWI_LOG(kInfo, "stopped");
+  FlushLog();
+  return 0;
+}
+
+}  // namespace
+
+int Main(std::span<char*> argv) {
+  InstallTables();
+  const std::vector<std::string> args(argv.begin(), argv.end());
+  OverwriteArguments(argv, config::MaskSecrets(args));
+  // Make all new files private. Only a umask also covers the files that the storage engines create.
+  umask(S_IRWXG | S_IRWXO);
+  OpenStandardDescriptors();
+  Result<config::CommandLine> line = config::ParseCommandLine(args);
+  if (!line.ok()) return Fail(line.status());
+  if (line->help) {
+    std::fputs(config::UsageText().c_str(), stdout);
+    return 0;
+  }
+  if (line->print_config) {
+    std::fputs(config::AllOptionsAsFile().c_str(), stdout);
+    return 0;
+  }
+  if (line->version) {
+    std::printf("kiwi-server %s build=%s\n", std::string(kKiwiVersion).c_str(), BuildId().c_str());
+    return 0;
+  }
+  if (line->reads_stdin) {
+    const Result<std::string> text = ReadStandardInput();
+    if (!text.ok()) return Fail(text.status());
+    line->overrides.insert(line->overrides.begin(),
+                           config::Override{std::string(config::kStandardInput), {*text}});
+  }
+  if (line->check_config) return CheckConfig(*line);
+  std::vector<std::string> restart_args = args;
+  config::RemoveRestoreArgs(&restart_args);  // A restart must not restore the backup again.
+  restart_args.insert(restart_args.begin(), "kiwi-server");
+  const int code = Run(*line, restart_args);
+  return code == kRestart ? Restart(restart_args) : code;
+}
+
+}  // namespace kiwi::server
