@@ -106,7 +106,7 @@ def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, c
                 ok(server.command("CONFIG", "SET", "notify-keyspace-events", events))
         with RunningImport(folder, node, *words) as running:
             # Each phase gets its share of the signals, however short it is.
-            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("writes now", 0.3),
+            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("are paused", 0.3),
                                             ("keys compared", 0.3), ("pausing the source", 0.02)])
             running.await_line(phase)
             time.sleep(chance.uniform(0, seconds))
