@@ -356,9 +356,11 @@ TEST_P(Crash, SurvivesFullDiskInBackgroundWork) {
   EXPECT_GE(Consecutive(), acknowledged);
 }
 
+using LevelDbCrash = Crash;
+INSTANTIATE_TEST_SUITE_P(All, LevelDbCrash, ::testing::Values("leveldb"));
+
 // A node that refuses writes may never call Resume(), but needs the space for its next checkpoint.
-TEST_P(Crash, FailedCompactionFreesItsTablesWithoutResume) {
-  if (GetParam() != "leveldb") GTEST_SKIP() << "only the adapter of LevelDB removes tables";
+TEST_P(LevelDbCrash, FailedCompactionFreesItsTablesWithoutResume) {
   backend_.reset();
   write_buffer_bytes_ = 32 << 20;
   Open();
