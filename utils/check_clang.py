@@ -124,6 +124,8 @@ def _parse(path, unit):
 
 
 def _alone(path, unit):
+    # The precompiled header of the upper libraries contains Kiwi's own headers, and would hide their absence.
+    unit = unit._replace(flags=[flag.replace("/kiwi_request.dir/", "/kiwi_base.dir/") for flag in unit.flags])
     if path.suffix == ".cc" and USING.search(path.read_text()):
         return path, [CLANG_TIDY, "--quiet", "--checks=-*,misc-unused-*-decls", path, "--", *unit.flags]
     return _parse(path, unit)

@@ -61,11 +61,11 @@ class HttpBridge final : public net::Connection::Handler {
   }
 
   void OnInput(net::Connection& from) override {
-    constexpr size_t kRequestBytesMax = 64 << 10;
+    constexpr size_t kForwardedBytesMax = 64 << 10;
     const std::string_view bytes = from.input().data();
     if (&from == client_) request_bytes_ += bytes.size();
     shared_->stage = Evictable::Stage::kTalking;
-    if (request_bytes_ > kRequestBytesMax) {
+    if (request_bytes_ > kForwardedBytesMax) {
       return from.Close({StatusCode::kNetwork, "the request is too long"});
     }
     if (net::Connection* const to = Other(from)) to->Write(bytes);

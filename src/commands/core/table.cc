@@ -14,7 +14,7 @@ namespace kiwi::commands {
 
 namespace {
 
-constinit std::vector<Family> (*g_all_families)() = nullptr;
+std::vector<Family> (*g_all_families)() = nullptr;
 
 // The maximum number of bytes of a command name or its arguments that an error message quotes.
 constexpr size_t kShownBytes = 128;

@@ -268,7 +268,7 @@ void Restore(Context& ctx) {
 // Runs the FUNCTION write kChange. In a sharded cluster, submits it as kFunctionCommand instead, so
 // all shards get it.
 template <Handler kChange>
-void ChangeFunctions(Context& ctx) {
+void ChangeLibraries(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
   if (ctx.session == nullptr)
     return ctx.reply.Error(
@@ -357,12 +357,12 @@ constexpr std::string_view kToAllShards = "request_policy:all_shards response_po
 constexpr std::string_view kPerFunction = "O(N) where N is the number of functions";
 
 constexpr CommandSpec kFunctionSubcommands[] = {
-    Spec("delete", ChangeFunctions<Delete>, 3, kWrite | kNoScript, kNoKeys,
+    Spec("delete", ChangeLibraries<Delete>, 3, kWrite | kNoScript, kNoKeys,
          {"library", "7.0.0", "O(1)", "Removes a library of functions."},
          {.tips = kToAllShards, .effect = effects::Functions, .audited = {2, 2, 1}}),
     Spec("dump", Dump, 2, kNoScript | kReadsKeyspace, kNoKeys,
          {"", "7.0.0", kPerFunction, "Serializes all function libraries into one payload."}),
-    Spec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
+    Spec("flush", ChangeLibraries<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
@@ -375,10 +375,10 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"[LIBRARYNAME pattern] [WITHCODE]", "7.0.0", kPerFunction,
           "Lists the libraries of functions."},
          {.tips = "nondeterministic_output_order"}),
-    Spec("load", ChangeFunctions<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
+    Spec("load", ChangeLibraries<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
          {"[REPLACE] code", "7.0.0", "O(1)", "Stores a library of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
-    Spec("restore", ChangeFunctions<Restore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
+    Spec("restore", ChangeLibraries<Restore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
          {"serialized-value [FLUSH | APPEND | REPLACE]", "7.0.0", kPerFunction,
           "Loads the function libraries in a FUNCTION DUMP payload."},
          {.tips = kToAllShards, .effect = effects::Functions}),

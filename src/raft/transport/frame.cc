@@ -125,7 +125,7 @@ constexpr size_t kKeptBytesMax = 1 << 20;
 // Frames sent uncompressed after one that did not compress.
 constexpr int kSkipIncompressible = 15;
 // Maximum size of an encoded entry's header: term, index, type and length.
-constexpr size_t kHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
+constexpr size_t kEntryHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
 // Counted for each entry against the size limit, because even an empty entry costs memory.
 constexpr size_t kEntryOverhead = 64;
 // AppendPiece reserves up to this much in advance. Beyond that, it reserves only in proportion to
@@ -254,14 +254,14 @@ Status EntriesReader::Feed(std::string_view bytes) {
 Status EntriesReader::TakeHead(std::string_view* bytes) {
   // Complete the partial header from the previous frame, if there is one.
   const size_t held = head_.size();
-  head_.append(bytes->substr(0, kHeadBytesMax));
+  head_.append(bytes->substr(0, kEntryHeadBytesMax));
   std::string_view in = held > 0 ? std::string_view(head_) : *bytes;
   const size_t before = in.size();
   uint64_t length = 0;
   uint8_t type = 0;
   if (!GetVarint(&in, &entry_.term) || !GetVarint(&in, &entry_.index) || !GetFixed(&in, &type) ||
       !GetVarint(&in, &length)) {
-    if (head_.size() >= kHeadBytesMax) return Corrupt();
+    if (head_.size() >= kEntryHeadBytesMax) return Corrupt();
     *bytes = {};  // the rest comes with the next frame
     return Status::Ok();
   }

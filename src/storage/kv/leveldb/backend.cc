@@ -75,47 +75,47 @@ std::string FindDamagedTable(leveldb::Env* env, const std::string& directory) {
 }
 
 enum EditTag : uint8_t {
-  kComparator = 1,
-  kLogNumber = 2,
-  kNextFileNumber = 3,
-  kLastSequence = 4,
-  kCompactPointer = 5,
-  kDeletedTable = 6,
-  kNewTable = 7,
-  kPrevLogNumber = 9,
+  kTagComparator = 1,
+  kTagLogNumber = 2,
+  kTagNextFileNumber = 3,
+  kTagLastSequence = 4,
+  kTagCompactPointer = 5,
+  kTagDeletedTable = 6,
+  kTagNewTable = 7,
+  kTagPrevLogNumber = 9,
 };
 
 // Maps each table file named in the MANIFEST to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
 // Consumes one field of a version edit. Returns false if it is malformed. Sets *complete at the
-// field kNextFileNumber, without which LevelDB refuses the MANIFEST.
+// field kTagNextFileNumber, without which LevelDB refuses the MANIFEST.
 bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
   uint64_t tag = 0;
   uint64_t number = 0;
   std::string_view text;
   if (!GetVarint(edit, &tag)) return false;
-  *complete |= tag == kNextFileNumber;
+  *complete |= tag == kTagNextFileNumber;
   switch (tag) {
-    case kComparator:
+    case kTagComparator:
       return GetLengthPrefixed(edit, &text);
-    case kLogNumber:
-    case kNextFileNumber:
-    case kLastSequence:
-    case kPrevLogNumber:
+    case kTagLogNumber:
+    case kTagNextFileNumber:
+    case kTagLastSequence:
+    case kTagPrevLogNumber:
       return GetVarint(edit, &number);
-    case kCompactPointer:
+    case kTagCompactPointer:
       return GetVarint(edit, &number) && GetLengthPrefixed(edit, &text);
-    case kDeletedTable:
-    case kNewTable:
+    case kTagDeletedTable:
+    case kTagNewTable:
       break;
     default:
       return false;
   }
   uint64_t level = 0;
   if (!GetVarint(edit, &level) || !GetVarint(edit, &number)) return false;
-  (*tables)[fmt::format("{:06}.ldb", number)] = tag == kNewTable;
-  if (tag == kDeletedTable) return true;
+  (*tables)[fmt::format("{:06}.ldb", number)] = tag == kTagNewTable;
+  if (tag == kTagDeletedTable) return true;
   uint64_t size = 0;
   std::string_view last_key;
   return GetVarint(edit, &size) && GetLengthPrefixed(edit, &text) &&

@@ -26,8 +26,6 @@
 namespace kiwi::storage {
 namespace {
 
-using rocksdb::Slice;
-
 // Returns the path of the first table in the directory that cannot be opened or fails its checksum,
 // or an empty string. Reads every table, so call it only after an error.
 std::string FindDamagedTable(const rocksdb::Options& options, const DiskFiles& files) {
@@ -43,7 +41,7 @@ std::string FindDamagedTable(const rocksdb::Options& options, const DiskFiles& f
   return {};
 }
 
-Slice S(std::string_view s) { return ToSlice<Slice>(s); }
+rocksdb::Slice ToRocksSlice(std::string_view s) { return ToSlice<rocksdb::Slice>(s); }
 
 Status FromRocks(const rocksdb::Status& s) {
   if (s.ok()) return {};
@@ -94,25 +92,25 @@ class StopOnError final : public rocksdb::EventListener {
 class RocksBatch final : public WriteBatch {
  public:
   void Put(std::string_view key, std::string_view value) override {
-    Take(batch_.Put(S(key), S(value)));
+    Take(batch_.Put(ToRocksSlice(key), ToRocksSlice(value)));
   }
   void PutParts(std::string_view key, const std::string_view* parts, size_t count) override {
     constexpr size_t kOnStack = 8;
-    std::array<Slice, kOnStack> few;
-    std::vector<Slice> many;
-    Slice* slices = few.data();
+    std::array<rocksdb::Slice, kOnStack> few;
+    std::vector<rocksdb::Slice> many;
+    rocksdb::Slice* slices = few.data();
     if (count > kOnStack) {
       many.resize(count);
       slices = many.data();
     }
-    for (size_t i = 0; i < count; ++i) slices[i] = S(parts[i]);
-    const Slice key_slice = S(key);
+    for (size_t i = 0; i < count; ++i) slices[i] = ToRocksSlice(parts[i]);
+    const rocksdb::Slice key_slice = ToRocksSlice(key);
     Take(batch_.Put(rocksdb::SliceParts(&key_slice, 1),
                     rocksdb::SliceParts(slices, static_cast<int>(count))));
   }
-  void Delete(std::string_view key) override { Take(batch_.Delete(S(key))); }
+  void Delete(std::string_view key) override { Take(batch_.Delete(ToRocksSlice(key))); }
   void DeleteRange(std::string_view begin, std::string_view end) override {
-    if (begin < end) Take(batch_.DeleteRange(S(begin), S(end)));
+    if (begin < end) Take(batch_.DeleteRange(ToRocksSlice(begin), ToRocksSlice(end)));
   }
   void Clear() override {
     batch_.Clear();
@@ -171,7 +169,7 @@ class RocksIterator final : public Iterator {
   }
   bool Valid() const override { return it_->Valid(); }
   void SeekToFirst() override { it_->SeekToFirst(); }
-  void Seek(std::string_view target) override { it_->Seek(S(target)); }
+  void Seek(std::string_view target) override { it_->Seek(ToRocksSlice(target)); }
   void Next() override { it_->Next(); }
   std::string_view key() const override { return ToView(it_->key()); }
   std::string_view value() const override { return ToView(it_->value()); }
@@ -181,8 +179,8 @@ class RocksIterator final : public Iterator {
   View view_;
   const std::string lower_;
   const std::string upper_;
-  const Slice lower_slice_;
-  const Slice upper_slice_;
+  const rocksdb::Slice lower_slice_;
+  const rocksdb::Slice upper_slice_;
   std::unique_ptr<rocksdb::Iterator> it_;
 };
 
@@ -221,7 +219,7 @@ class RocksEngine final : public DiskEngine {
   }
 
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override {
-    return FromRocks(db_->Get(NativeRead(options), S(key), value));
+    return FromRocks(db_->Get(NativeRead(options), ToRocksSlice(key), value));
   }
   std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const override {
     return std::make_unique<RocksIterator>(db_.get(), options, views_);
@@ -303,8 +301,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   return native;
 }
 
-Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
-                                               std::atomic<int>* views) {
+Result<std::unique_ptr<DiskEngine>> OpenRocksEngine(const BackendOptions& options,
+                                                    std::atomic<int>* views) {
   KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.fault_fs).status());
   const std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
                                                          ? NewRocksFaultFiles(options.fault_fs)
@@ -327,12 +325,12 @@ Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
       std::make_unique<RocksEngine>(std::move(env), std::move(wals), std::move(db), views));
 }
 
-std::unique_ptr<WriteBatch> NewBatch() { return std::make_unique<RocksBatch>(); }
+std::unique_ptr<WriteBatch> NewRocksBatch() { return std::make_unique<RocksBatch>(); }
 
 }  // namespace
 
 Result<std::unique_ptr<Backend>> OpenRocksDb(const BackendOptions& options) {
-  return ManagedBackend::Open({"rocksdb", OpenEngine, NewBatch}, options);
+  return ManagedBackend::Open({"rocksdb", OpenRocksEngine, NewRocksBatch}, options);
 }
 
 }  // namespace kiwi::storage

@@ -19,24 +19,24 @@ using rocksdb::FSWritableFile;
 using rocksdb::IODebugContext;
 using rocksdb::IOOptions;
 using rocksdb::IOStatus;
-using rocksdb::Slice;
 
-class OrderedWal final : public rocksdb::FSWritableFileOwnerWrapper, public WalOrder::File {
+class RocksOrderedWal final : public rocksdb::FSWritableFileOwnerWrapper, public WalOrder::File {
  public:
-  OrderedWal(std::unique_ptr<FSWritableFile> target, std::string_view path,
-             std::shared_ptr<WalOrder> order)
+  RocksOrderedWal(std::unique_ptr<FSWritableFile> target, std::string_view path,
+                  std::shared_ptr<WalOrder> order)
       : FSWritableFileOwnerWrapper(std::move(target)), File(path), order_(std::move(order)) {
     order_->Add(this);
   }
-  ~OrderedWal() override { order_->Remove(this); }
+  ~RocksOrderedWal() override { order_->Remove(this); }
 
-  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* dbg) override {
+  IOStatus Append(const rocksdb::Slice& data, const IOOptions& options,
+                  IODebugContext* dbg) override {
     IOStatus s = target()->Append(data, options, dbg);
     Appended(data.size());
     return s;
   }
-  IOStatus Append(const Slice& data, const IOOptions& options, const DataVerificationInfo& info,
-                  IODebugContext* dbg) override {
+  IOStatus Append(const rocksdb::Slice& data, const IOOptions& options,
+                  const DataVerificationInfo& info, IODebugContext* dbg) override {
     IOStatus s = target()->Append(data, options, info, dbg);
     Appended(data.size());
     return s;
@@ -83,7 +83,7 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
     }
     std::unique_ptr<FSWritableFile> file;
     IOStatus s = target_->NewWritableFile(path, options, &file, dbg);
-    if (s.ok()) *result = std::make_unique<OrderedWal>(std::move(file), path, order_);
+    if (s.ok()) *result = std::make_unique<RocksOrderedWal>(std::move(file), path, order_);
     return s;
   }
 
@@ -134,19 +134,19 @@ IOStatus ToRocks(const Status& status) {
   }
 }
 
-class FaultReader final : public FSRandomAccessFile, public FSSequentialFile {
+class RocksFaultReader final : public FSRandomAccessFile, public FSSequentialFile {
  public:
-  FaultReader(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
+  RocksFaultReader(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
       : fault_fs_(fault_fs), handle_(std::move(handle)) {}
 
-  IOStatus Read(uint64_t offset, size_t n, const IOOptions&, Slice* result, char* scratch,
+  IOStatus Read(uint64_t offset, size_t n, const IOOptions&, rocksdb::Slice* result, char* scratch,
                 IODebugContext*) const override {
     const auto read = fault_fs_->Read(handle_, offset, n, scratch);
     if (!read.ok()) return ToRocks(read.status());
-    *result = Slice(scratch, *read);
+    *result = rocksdb::Slice(scratch, *read);
     return IOStatus::OK();
   }
-  IOStatus Read(size_t n, const IOOptions& options, Slice* result, char* scratch,
+  IOStatus Read(size_t n, const IOOptions& options, rocksdb::Slice* result, char* scratch,
                 IODebugContext* dbg) override {
     IOStatus s = Read(position_, n, options, result, scratch, dbg);
     if (s.ok()) position_ += result->size();
@@ -167,13 +167,13 @@ class FaultReader final : public FSRandomAccessFile, public FSSequentialFile {
   uint64_t position_ = 0;
 };
 
-class FaultWriter final : public FSWritableFile {
+class RocksFaultWriter final : public FSWritableFile {
  public:
-  FaultWriter(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
+  RocksFaultWriter(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
       : fault_fs_(fault_fs), handle_(std::move(handle)) {}
 
   using FSWritableFile::Append;
-  IOStatus Append(const Slice& data, const IOOptions&, IODebugContext*) override {
+  IOStatus Append(const rocksdb::Slice& data, const IOOptions&, IODebugContext*) override {
     return ToRocks(fault_fs_->Append(handle_, {data.data(), data.size()}));
   }
   IOStatus Truncate(uint64_t, const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
@@ -320,13 +320,13 @@ class FaultFiles final : public rocksdb::FileSystemWrapper {
   IOStatus OpenReader(const std::string& path, std::unique_ptr<Reader>* result) {
     auto handle = fault_fs_->Open(session_, path);
     if (!handle.ok()) return ToRocks(handle.status());
-    *result = std::make_unique<FaultReader>(fault_fs_, std::move(handle).value());
+    *result = std::make_unique<RocksFaultReader>(fault_fs_, std::move(handle).value());
     return IOStatus::OK();
   }
   IOStatus MakeWriter(Result<FaultInjectionFs::Handle> handle,
                       std::unique_ptr<FSWritableFile>* result) {
     if (!handle.ok()) return ToRocks(handle.status());
-    *result = std::make_unique<FaultWriter>(fault_fs_, std::move(handle).value());
+    *result = std::make_unique<RocksFaultWriter>(fault_fs_, std::move(handle).value());
     return IOStatus::OK();
   }
 
