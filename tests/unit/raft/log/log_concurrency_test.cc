@@ -14,7 +14,7 @@
 namespace kiwi::raft {
 namespace {
 
-std::string Payload(LogIndex index, Term term) {
+std::string PayloadFor(LogIndex index, Term term) {
   return std::string(1 + index % 200, static_cast<char>('a' + (index + term) % 26));
 }
 
@@ -22,7 +22,7 @@ Entry MakeCheckedEntry(LogIndex index, Term term) {
   Entry entry;
   entry.index = index;
   entry.term = term;
-  entry.data = std::make_shared<const std::string>(Payload(index, term));
+  entry.data = std::make_shared<const std::string>(PayloadFor(index, term));
   return entry;
 }
 
@@ -46,7 +46,7 @@ void ReadAtRandom(const DurableLog& log, uint64_t seed, const std::atomic<bool>&
     if (entries->size() != hi - lo) ++*wrong;
     for (size_t i = 0; i < entries->size(); ++i) {
       const Entry& entry = (*entries)[i];
-      if (entry.index != lo + i || entry.bytes() != Payload(entry.index, entry.term)) ++*wrong;
+      if (entry.index != lo + i || entry.bytes() != PayloadFor(entry.index, entry.term)) ++*wrong;
       if (i > 0 && entry.term < (*entries)[i - 1].term) ++*wrong;
     }
     ++*reads;

@@ -116,7 +116,7 @@ class TestProposal final : public Proposal {
 };
 
 // Keeps the names of applied commands, in order.
-class Recorder final : public StateMachine {
+class OutcomeRecorder final : public StateMachine {
  public:
   Status Apply(const Entry& entry, std::span<Proposal* const> local, MayBlock may_block) override {
     if (held && may_block == MayBlock::kNo) {
@@ -202,7 +202,7 @@ class NodeTest : public ::testing::TestWithParam<FsyncMode> {
   }
 
   HeldStorage storage_;
-  Recorder machine_;
+  OutcomeRecorder machine_;
   uint64_t log_max_bytes_ = CheckpointPolicy{}.log_max_bytes;
 };
 
@@ -351,7 +351,7 @@ TEST_P(NodeTest, RestartAppliesLogAgain) {
     WaitUntil([&] { return proposal.applied.load(); }, "the proposal is applied");
     node->Stop();
   }
-  Recorder again;
+  OutcomeRecorder again;
   const auto node = MakeNode(&again);
   ASSERT_TRUE(node->Start().ok());
   EXPECT_EQ(again.names(), std::vector<std::string>{"kept"});
