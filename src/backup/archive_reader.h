@@ -1,6 +1,7 @@
-// Reads an archive as its manifest described it at Reader::Open. Changes nothing and takes no lock,
-// so an archiver may run meanwhile. No class of this file is thread-safe. Errors name the file:
-// kCorruption for damage, and kConfig for a missing key.
+// Reads an archive, as described by its manifest at the time of Reader::Open. Reading changes
+// nothing and takes no lock, so an archiver may keep running. None of these classes is thread-safe.
+// Errors name the affected file, and are kCorruption for damage or kConfig for a missing encryption
+// key.
 #pragma once
 
 #include <cstdint>
@@ -41,11 +42,11 @@ class Reader {
   Manifest manifest_;
 };
 
-// Iterates over consecutive entries, and checks their cluster, indexes and terms.
+// Iterates over consecutive archived entries, and verifies the cluster, index and term of each.
 class EntryCursor {
  public:
-  // The cursor begins after entry `index`, whose `term` is 0 if it is unknown. `archive` must
-  // outlive the cursor.
+  // The cursor begins after entry `index`. `term` is that entry's term, or 0 if unknown. `archive`
+  // must outlive the cursor.
   EntryCursor(const Reader* archive, raft::LogIndex index, raft::Term term)
       : archive_(archive), index_(index), term_(term) {}
 

@@ -21,7 +21,8 @@ namespace {
 
 constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
 constexpr char kBackupMarkName[] = "/backup-mark";
-constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
+// The size limit of a frame. A frame with a single entry may exceed it.
+constexpr uint64_t kFrameBytes = 4 << 20;
 // The archiver's position is saved only this often. If the saved position is stale after a restart,
 // the node merely retains more entries.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
@@ -41,9 +42,10 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
   return entries.status();
 }
 
-// Waits until a majority has synced entry `index`, and returns false after two seconds. With
-// raft.fsync everysec or no, a power cut can undo committed entries, so archiving them earlier
-// could make the archive contradict the log. Members sync within a second of being asked.
+// Waits until a majority has synced entry `index` to disk. Returns false if that takes more than
+// two seconds; members sync within a second of being asked. With raft.fsync `everysec` or `no`, a
+// power cut can undo committed entries, so archiving unsynced entries could make the archive
+// contradict the log.
 bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
   constexpr std::chrono::milliseconds kPauseMax(50);
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
@@ -62,8 +64,8 @@ ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
   if (engine_.disk().log_on_disk()) Load();
 }
 
-// Ignores a `backup-mark` file that is damaged, or was written before a recovery changed
-// Membership::generation.
+// Loads the `backup-mark` file. Ignores the file if it is damaged, or if it was written before a
+// recovery changed Membership::generation.
 void ArchiveService::Load() {
   const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.disk().path() + kBackupMarkName);
   const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
@@ -136,8 +138,8 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
                         ReadFingerprint(engine_.disk().log(), index));
   KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
                         engine_.disk().log().Entries(index + 1, last + 1, kFrameBytes));
-  // The disk may still hold uncommitted entries of an old leader, which the core has replaced
-  // already.
+  // Check the entries against the Raft core's log. The disk may still hold an old leader's
+  // uncommitted entries, which the core has already replaced.
   bool committed = false;
   node_.driver().Inspect([&](const raft::Core& core, const raft::Membership&) {
     committed = core.log().Matches(index, previous_term) &&
@@ -151,7 +153,8 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
 Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
   KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
   MutexLock lock(mu_);
-  SetArchived(std::max(index, node_.persister().archived()));  // A Fetch may be further ahead.
+  // Never move the position backwards: a Fetch may already have advanced it beyond `index`.
+  SetArchived(std::max(index, node_.persister().archived()));
   return {};
 }
 

@@ -1,6 +1,6 @@
 // Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and the
-// time of this node's last backup. The file `backup-mark` keeps both across restarts, so that the
-// metrics still reveal an archiver that has died.
+// time of this node's last backup. Both values are saved in the file `backup-mark`, so that the
+// metrics still reveal a dead archiver after this node restarts.
 #pragma once
 
 #include <atomic>
@@ -25,8 +25,8 @@ namespace kiwi::backup {
 struct ArchivePiece {
   uint64_t commit_index = 0;
   bool leads = false;
-  bool compacted = false;  // This node no longer has the next entry.
-  std::string stamp;       // The node's build, feature level and key.
+  bool compacted = false;  // The entry that the archiver needs next has been compacted away.
+  std::string stamp;       // The node's build id, feature level and encryption key id.
   std::string frame;       // See backup/frame.h. Empty if there is nothing to send.
 };
 
@@ -34,13 +34,13 @@ struct ArchivePiece {
 // wait for the disk.
 class ArchiveService {
  public:
-  // The arguments must outlive the service. Create it before the node starts and can compact its
-  // log.
+  // The arguments must outlive the service. Create the service before the node starts, because a
+  // running node may compact entries that the archiver still needs.
   ArchiveService(request::Engine* engine, Clock* clock);
 
-  // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later
-  // entries for a while. Fetch also returns the next entries. Both return kMismatch if the archive
-  // is not from this node's log history.
+  // Fetch and Mark record that the archive is complete up to `index`, so that log compaction keeps
+  // the later entries for a while. Fetch also returns the next entries. Both return kMismatch if
+  // the archive was made from a different log history than this node's.
   Result<ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);
@@ -50,18 +50,19 @@ class ArchiveService {
 
   // Returns 0 if this node has served no backup.
   int64_t last_backup_unix_s() const { return last_backup_unix_s_.load(); }
-  // Returns the number of committed entries that the archiver has not stored, or 0 without an
+  // Returns the number of committed entries that have not been archived yet, or 0 if there is no
   // archiver.
   uint64_t lag_entries() const;
 
  private:
   void Load();
   Status CheckGeneration(uint64_t generation) const;
-  // Encodes the entries after `index`, up to `last` at most, or returns kCompacted. Returns an
-  // empty string if those entries are not yet committed and synced on a majority.
+  // Encodes a frame of the entries after `index`, going no further than `last`. Returns kCompacted
+  // if the log no longer has them, and an empty string if they are not yet committed and synced on
+  // a majority.
   Result<std::string> ReadFrame(uint64_t generation, raft::LogIndex index, raft::LogIndex last);
   void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
-  // Writes the file `backup-mark`, and logs a failure.
+  // Writes the file `backup-mark`. If that fails, also logs the error.
   Status Store() KIWI_REQUIRES(mu_);
 
   request::Engine& engine_;

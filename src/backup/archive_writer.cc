@@ -13,7 +13,8 @@
 namespace kiwi::backup {
 namespace {
 
-constexpr uint64_t kLogFileBytes = 64 << 20;  // A new log file is begun beyond this size.
+// Once a log file exceeds this size, a new one is started.
+constexpr uint64_t kLogFileBytes = 64 << 20;
 constexpr char kNewBackupName[] = "backup.new";
 
 bool Continues(const FrameHead& head, const Manifest& manifest) {
@@ -121,8 +122,8 @@ Status Writer::AddBackup(const Backup& backup) {
 
 Status Writer::ExpireBefore(int64_t unix_ms) {
   std::vector<Backup>& backups = manifest_.backups;
-  // Search from the newest backup, so that an old one with a wrong time in the future does not
-  // block expiry.
+  // Find the oldest backup that must be kept. Search from the newest one, so that an old backup
+  // that is wrongly dated in the future cannot block expiry.
   size_t expired = backups.empty() ? 0 : backups.size() - 1;
   while (expired > 0 && backups[expired].unix_ms > unix_ms) --expired;
   if (expired > 0) {

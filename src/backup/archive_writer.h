@@ -23,14 +23,14 @@ class Writer {
 
   const Manifest& manifest() const { return manifest_; }
 
-  // Makes this the archive of the cluster with membership `group`. If a recovery has changed
-  // Membership::generation, the existing files move to a subfolder; the next call completes a move
-  // that a crash has interrupted. Returns kMismatch for another cluster or shard, and kBusy if
-  // `group` has an older generation than the archive.
+  // Binds the archive to the cluster whose membership is `group`. If a recovery has changed
+  // Membership::generation, moves the existing files to a subfolder; if a crash interrupts the
+  // move, the next call completes it. Returns kMismatch if the archive belongs to another cluster
+  // or shard, and kBusy if `group` has an older generation than the archive.
   Status Follow(const raft::Membership& group);
-  // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
-  // The position is stored only with the next frame or backup, because a power cut may still undo
-  // entry `index`.
+  // Makes the next frame begin after entry `index`. Call this to start a new archive, or to skip
+  // over a gap. The position is not persisted until the next frame or backup is stored, because a
+  // power cut may still undo entry `index`.
   void ContinueAt(raft::LogIndex index);
   // Stores a frame from EncodeFrame. Returns kMismatch unless the frame directly follows the
   // archive's last entry, in the same log history.

@@ -65,7 +65,8 @@ Status BackupFetches::Begin(uint64_t client_id) {
       return {StatusCode::kBusy,
               std::to_string(kFetchesMax) + " clients are already fetching backups"};
     }
-    fetches_[client_id] = {};  // Counts against kFetchesMax while Open() runs.
+    // Reserve the entry now, so that it counts against kFetchesMax while Open() runs.
+    fetches_[client_id] = {};
   }
   Result<std::unique_ptr<raft::SnapshotReader>> reader = Open();
   MutexLock lock(mu_);

@@ -26,10 +26,10 @@ class Engine;
 
 namespace kiwi::backup {
 
-// Restores a backup or an archive into the datadir::StagedFile of an empty data directory, from
-// which the next start bootstraps a new cluster. Unless `users` is null, it takes precedence over
-// the restored users. Returns kInvalidArgument if the directory has data. After any error the
-// directory is still uninitialized.
+// Restores a backup or an archive into the datadir::StagedFile of an empty data directory. At its
+// next start, the server bootstraps a new cluster from that file. If `users` is not null, it takes
+// precedence over the restored ACL users. Returns kInvalidArgument if the directory has data. After
+// any error the directory is still uninitialized.
 Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
@@ -40,7 +40,7 @@ struct BackupPiece {
   std::string bytes;
 };
 
-// The backups that clients fetch piece by piece (RAFT.FETCH_BACKUP). The class is thread-safe.
+// Tracks the backups that clients are fetching piece by piece (RAFT.FETCH_BACKUP). Thread-safe.
 class BackupFetches {
  public:
   static constexpr size_t kFetchesMax = 8;
@@ -55,14 +55,14 @@ class BackupFetches {
   Result<BackupPiece> Read(uint64_t client_id, uint64_t position) KIWI_EXCLUDES(mu_);
   // Ends the client's backup. Call it when the connection closes.
   void Drop(uint64_t client_id) KIWI_EXCLUDES(mu_);
-  // Ends the backups of clients that have stopped fetching, because each one pins the disk space of
-  // a checkpoint.
+  // Aborts the backups whose clients have stopped fetching, because each open backup pins a
+  // checkpoint's disk space.
   void DropIdle() KIWI_EXCLUDES(mu_);
 
  private:
   struct Fetch {
-    // Null until the checkpoint for this backup is written. The client's requests use the reader
-    // one at a time.
+    // Null until the checkpoint for this backup is written. Only one request uses the reader at a
+    // time.
     std::shared_ptr<raft::SnapshotReader> reader;
     int64_t used_ns = 0;
   };

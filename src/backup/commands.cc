@@ -48,8 +48,9 @@ void ReplyCheckpointError(Context& ctx, const Status& status) {
   }
 }
 
-// Waits until this node has applied all acknowledged writes, because operators copy the checkpoint
-// after SAVE or BGSAVE as a backup. Returns false after writing an error.
+// Waits until this node has applied all acknowledged writes. SAVE and BGSAVE need this, because
+// operators copy the resulting checkpoint as a backup. On failure, writes an error reply and
+// returns false.
 bool CatchUpToSave(Context& ctx) {
   const Status status = ctx.server->keyspace->CatchUp();
   if (!status.ok()) ctx.reply.Error("ERR cannot save: " + std::string(status.message()));
@@ -72,7 +73,8 @@ void BgSave(Context& ctx) {
   ctx.reply.Simple("Background saving started");
 }
 
-// Starts a checkpoint, which shortens Kiwi's log as a rewrite shortens Redis's append-only file.
+// Starts a checkpoint. This is Kiwi's equivalent of an AOF rewrite, because it lets the node
+// shorten its log.
 void BgRewriteAof(Context& ctx) {
   const Status status = StartCheckpoint(ctx);
   if (status.code() == StatusCode::kBusy) {

@@ -49,7 +49,9 @@ Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                             .last_index = entries.back().index,
                                             .last_term = entries.back().term,
                                             .last_fingerprint = Fingerprint(entries.back())});
-  std::string body = head;  // An encrypted copy, to detect changes of the plain head.
+  // Start the body with a copy of the head. The body gets encrypted, so the copy reveals tampering
+  // with the plaintext head.
+  std::string body = head;
   for (const raft::Entry& entry : entries) {
     PutVarint(&body, entry.term);
     PutFixed(&body, entry.type);

@@ -1,6 +1,6 @@
-// An archive frame holds consecutive committed entries (docs/formats.md). The serving node encrypts
-// the entries with its current key, but not the FrameHead, so the archiver needs no key to check
-// that frames are consecutive.
+// An archive frame holds consecutive committed entries (docs/formats.md). The node that serves a
+// frame encrypts the entries with its current key. The FrameHead stays unencrypted, so the archiver
+// needs no key to check that frames are consecutive.
 #pragma once
 
 #include <cstdint>
@@ -19,8 +19,9 @@ namespace kiwi::backup {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
-// Returns the entry's timestamp, which is safe to store unencrypted. It distinguishes two entries
-// with the same index and term, which can occur after all disks of a cluster were rolled back.
+// Returns the entry's timestamp as a fingerprint that is safe to store unencrypted. The fingerprint
+// tells apart two different entries with the same index and term, which can occur after all of a
+// cluster's disks were rolled back.
 uint64_t Fingerprint(const raft::Entry& entry);
 inline constexpr uint64_t kUnknownFingerprint = 0;
 
@@ -28,7 +29,8 @@ struct FrameHead {
   uint64_t generation = 0;
   raft::LogIndex previous_index = 0;  // The frame begins after this entry.
   raft::Term previous_term = 0;
-  uint64_t previous_fingerprint = kUnknownFingerprint;  // Unknown if that entry is compacted.
+  // The fingerprint of entry `previous_index`; unknown if that entry has been compacted.
+  uint64_t previous_fingerprint = kUnknownFingerprint;
   raft::LogIndex last_index = 0;
   raft::Term last_term = 0;
   uint64_t last_fingerprint = kUnknownFingerprint;
@@ -50,10 +52,11 @@ struct Frame {
 Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                 uint64_t previous_fingerprint, std::span<const raft::Entry> entries,
                                 const Keys& keys);
-// Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
+// Parses a frame and verifies its checksum. Returns kCorruption if the frame is damaged, and
+// kSerialization if it has another release's format.
 Result<Frame> ParseFrame(std::string_view bytes);
-// Decrypts and decodes the entries, of which there is at least one. Returns kConfig if a key is
-// missing, and kCorruption if the frame was altered.
+// Decrypts and decodes the frame's entries; there is always at least one. Returns kConfig if the
+// encryption key is missing, and kCorruption if the frame was altered.
 Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys);
 
 }  // namespace kiwi::backup

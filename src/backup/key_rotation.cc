@@ -13,8 +13,9 @@
 namespace kiwi::backup {
 namespace {
 
-// Returns the last log index that a rotation may drop. Writes wait while the rotation copies the
-// later entries, so entries are kept for an archiver only if they fit in kKeptBytesMax.
+// Returns the index up to which a key rotation may drop log entries. Writes are blocked while the
+// rotation copies the remaining entries, so unarchived entries are kept only if they fit in
+// kKeptBytesMax.
 raft::LogIndex LastDroppableIndex(request::Engine& engine) {
   constexpr uint64_t kKeptBytesMax = 64 << 20;
   const raft::LogIndex hold = engine.node().persister().ArchiverHold();
@@ -73,8 +74,8 @@ Status KeyRotation::SwitchKeys() {
 }
 
 Status KeyRotation::RewriteData() {
-  // A snapshot whose transfer began before SwitchKeys is stored under the old key, and would
-  // replace the new checkpoint.
+  // Do not proceed while a snapshot is arriving. If its transfer began before SwitchKeys, it is
+  // encrypted with the old key, and would replace the new checkpoint.
   if (engine_.snapshots().staging())
     return {StatusCode::kBusy, "this node is receiving a snapshot"};
   Status status = engine_.node().applier().WaitCheckpoint();
@@ -83,8 +84,8 @@ Status KeyRotation::RewriteData() {
                                LastDroppableIndex(engine_));
   }
   if (status.ok()) status = engine_.ResealUsers();
-  // A retry can succeed: a snapshot has replaced the checkpoint, or some applied entries are not
-  // yet in the stored log.
+  // Report these errors as kBusy, because a retry can succeed: either a snapshot has replaced the
+  // checkpoint, or some applied entries have not been written to the log on disk yet.
   if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)
     return {StatusCode::kBusy, std::string(status.message())};
   return status;
@@ -93,7 +94,8 @@ Status KeyRotation::RewriteData() {
 namespace {
 
 constexpr std::chrono::seconds kKeyFileInterval{1};
-constexpr std::chrono::seconds kKeyCommandInterval{10};  // A command may call a remote service.
+// A key command is polled less often than a key file, because it may call a remote service.
+constexpr std::chrono::seconds kKeyCommandInterval{10};
 
 }  // namespace
 

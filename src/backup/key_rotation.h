@@ -16,24 +16,25 @@ namespace kiwi::backup {
 
 // Describes a node's encryption keys by their ids.
 struct KeyReport {
-  std::string key;       // The only key that the node's data need.
-  std::string unneeded;  // The other keys of the key source, separated by commas.
+  std::string key;       // The only key that is needed to read the node's data.
+  std::string unneeded;  // All other keys in the key source, separated by commas.
 };
 
-// Re-encrypts all of a node's data with the first key of its key source. The class is thread-safe.
+// Re-encrypts all of a node's data with the first key in its key source. Thread-safe.
 //
-// datadir::DataLabel lists every key that the data may need, and the node starts only if it has all
-// of them. A rotation adds the new key to that list before using it, and removes the old keys only
-// when no data need them. So a rotation may be interrupted anywhere, and is then simply repeated.
+// datadir::DataLabel lists every key that may be needed to read the data, and the node starts only
+// if it has all of them. A rotation adds the new key to that list before using it, and removes the
+// old keys only once nothing is encrypted with them. So a rotation may be interrupted at any point,
+// and can then simply be repeated.
 class KeyRotation {
  public:
   // `engine` must outlive every call.
   explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
 
-  // Reloads the key source, and rewrites the data under its first key if they still need any other
-  // key. Blocks as long as a checkpoint takes. If a needed key is no longer in the source, the node
-  // keeps using its copy in memory. Returns kConfig, and changes nothing, if the source fails.
-  // Returns kBusy if the caller should try again.
+  // Reloads the key source. If any data is still encrypted with a key other than the source's
+  // first, re-encrypts it, which blocks for as long as a checkpoint takes. If a needed key is no
+  // longer in the source, the node keeps using its in-memory copy. Returns kConfig, and changes
+  // nothing, if the source cannot be read. Returns kBusy if the caller should try again.
   Result<KeyReport> Run();
 
  private:
@@ -45,9 +46,9 @@ class KeyRotation {
   std::atomic<bool> running_{false};
 };
 
-// Checks periodically that the key source still has the keys that a restart needs. If one is lost,
-// the operator can still rotate away from it while the node runs. The check has a thread of its
-// own, because a key command may hang.
+// Checks periodically that the key source still has the keys that a restart would need. If a key
+// has been lost, the operator can still rotate to a new one as long as the node keeps running. The
+// check runs on its own thread, because storage.encryption-key-command may hang.
 //
 // One thread calls Start and Stop. Any thread may call fault().
 class KeyWatch {
@@ -58,7 +59,8 @@ class KeyWatch {
   // Does nothing on a node without a key source.
   Status Start();
   void Stop() { thread_.Stop(); }
-  // Returns the key error with which a restart of this node would fail, or an empty string.
+  // Returns the encryption key error that would prevent this node from restarting, or an empty
+  // string.
   std::string fault() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -67,7 +69,8 @@ class KeyWatch {
   request::Engine& engine_;
   mutable Mutex mu_;
   std::string fault_ KIWI_GUARDED_BY(mu_);
-  ServiceThread thread_;  // Comes last, because it uses the other fields.
+  // Declared last so that it is destroyed first: the thread uses the other fields.
+  ServiceThread thread_;
 };
 
 }  // namespace kiwi::backup

@@ -1,6 +1,6 @@
-// The manifest lists the files of an archive with their sizes, and is replaced only after they are
-// durable. So unlisted bytes are leftovers of a crash, and missing listed bytes are damage, even at
-// the end of the archive.
+// The manifest lists an archive's files and their sizes. It is updated only after those files are
+// durable. So any data that it does not list is left over from a crash, and any listed data that is
+// missing means damage, even at the end of the archive.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@ struct Backup {
   raft::LogIndex index = 0;  // The backup covers the log up to this entry.
   raft::Term term = 0;
   int64_t unix_ms = 0;  // When the backup began, by the archiver's clock.
-  std::string stamp;    // The node's build, feature level and key.
+  std::string stamp;    // The serving node's build id, feature level and encryption key id.
 
   std::string FileName() const;
   static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
@@ -49,7 +49,8 @@ struct Manifest {
   uint32_t shard = 0;
   uint64_t generation = 0;
   raft::LogIndex last_index = 0;  // The archiver continues after this entry.
-  raft::Term last_term = 0;       // 0 if the archive does not hold that entry.
+  // The term of entry `last_index`, or 0 if the archive does not hold that entry.
+  raft::Term last_term = 0;
   uint64_t last_fingerprint = 0;  // Valid unless last_term is 0. See frame.h.
   std::vector<Backup> backups;    // Oldest first, like the log files.
   std::vector<LogFile> logs;
@@ -58,7 +59,8 @@ struct Manifest {
   std::vector<Gap> Gaps() const;
   // Returns true if there is a backup, and no gap between the newest backup and last_index.
   bool Restorable() const;
-  // Returns true if the log files ascend without overlapping, and end by last_index.
+  // Returns true if the log files are in ascending order, do not overlap, and do not extend past
+  // last_index.
   bool Valid() const;
   static auto Fields(auto& m) {
     return std::tie(m.cluster_id, m.shard, m.generation, m.last_index, m.last_term,
@@ -77,8 +79,8 @@ Status WriteManifest(const std::string& dir, const Manifest& manifest);
 
 // Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.
 std::vector<std::string> ListArchiveFiles(const std::string& dir);
-// Returns the subfolders to which Writer::Follow has moved the archives from before a recovery of
-// the cluster.
+// Returns the subfolders that hold the archives of earlier generations. Writer::Follow creates one
+// after each recovery of the cluster.
 std::vector<std::string> ListEarlierArchives(const std::string& dir);
 inline constexpr std::string_view kEarlierPrefix = "generation-";
 // Returns true if `dir` holds an archive, even a damaged one.

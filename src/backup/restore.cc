@@ -36,7 +36,7 @@ struct Commands {
   std::string_view records;  // Points into the entry.
 };
 
-// Returns nothing for a membership change or an empty entry.
+// Returns nullopt for a membership change or an empty entry.
 Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   if (entry.type != raft::EntryType::kNormal || entry.bytes().empty())
     return std::optional<Commands>();
@@ -45,7 +45,7 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
-// Returns the positions of the poison records that are skipped by entries after `index`.
+// Returns the positions of all poison records that the entries after `index` mark as skipped.
 std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
   std::vector<raft::RecordPosition> skipped;
   // Ignore errors: Replayer reports a damaged entry if it gets that far.
@@ -56,7 +56,8 @@ std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft:
   return skipped;
 }
 
-// Refuses a backup that contains the effects of a poison record that an operator skipped later.
+// Fails if the backup contains the effects of a poison record that an operator skipped after the
+// backup was taken.
 Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
   for (const raft::RecordPosition position : FindSkippedPoison(archive, backup.index)) {
     if (position.index > backup.index) continue;
@@ -67,10 +68,10 @@ Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
   return {};
 }
 
-// Applies the archived entries after `host` up to the target, using the server's applier, and
-// advances `host` to that point. Run fails if it cannot reach the target, an entry needs more than
-// `feature_level`, or a checksum of the writes differs. kUnavailable means that the archive is
-// intact, but ends before the target.
+// Replays archived entries with the server's applier, from the position in `host` up to the target,
+// and advances `host` to the target. Run fails if the target cannot be reached, an entry requires a
+// feature level above `feature_level`, or a write checksum does not match. kUnavailable means that
+// the archive is intact, but ends before the target.
 class Replayer {
  public:
   Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
@@ -117,8 +118,8 @@ class Replayer {
     }
     if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands ? commands->records : ""));
     if (commands && target_.unix_ms && UnixMs(commands->envelope.time) >= *target_.unix_ms) {
-      // A cluster's clock starts with its first write, so a backup from before that has no time to
-      // compare.
+      // The replicated clock starts with the cluster's first write. If it is still unset, the
+      // backup predates all writes, and has no timestamp to compare with the target.
       if (host_.clock == raft::EntryTime())
         return {StatusCode::kNotFound, "the archive has no write from before that point"};
       reached_ = true;
@@ -159,8 +160,8 @@ class Replayer {
 
   const Target& target_;
   const uint64_t feature_level_;
-  // Index of the newest backup. A replay from an older backup must reach it, or the restore would
-  // silently lose writes.
+  // The log index of the newest backup. A replay that starts from an older backup must get at least
+  // this far, or the restore would silently lose writes.
   const raft::LogIndex end_min_;
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;
@@ -170,8 +171,8 @@ class Replayer {
 };
 
 // Calls `take` with the path of the newest backup before the target. If that backup is unreadable
-// or `take` fails, it logs a warning and tries the next older one. Returns the first error if none
-// is left.
+// or `take` fails, logs a warning and tries the next older backup. If all of them fail, returns the
+// first error.
 Status ChooseBackup(const Reader& archive, const Target& target,
                     FunctionRef<Status(const std::string& path)> take) {
   Status first_error;
@@ -285,8 +286,8 @@ void Image::ForgetShard() {
 void Image::MakeClone() {
   DropSlots([this](uint16_t slot) { return keyspace_->slots().hides(slot); });
   ForgetShard();
-  // Derive Membership::generation from the data's name, so that nodes which restored the same data
-  // get the same value.
+  // Derive Membership::generation from the image's name, so that all nodes that restored the same
+  // data get the same generation.
   host_.meta.membership.cluster_id = 0;
   host_.meta.membership.generation = Checksum64(name_);
 }
@@ -298,7 +299,8 @@ Status Image::Save(const std::string& path, const Keys& keys) {
   {
     const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
                                     keyspace::LockMode::kExclusive);
-    keyspace_->checksum().Restart(host_.meta.index);  // The data may have changed outside the log.
+    // Restart the write checksum, because the data may have been changed without a log entry.
+    keyspace_->checksum().Restart(host_.meta.index);
     checkpointer.Begin(
         {.applied_index = host_.meta.index, .host = datadir::EncodeCheckpointHost(host_)});
   }

@@ -25,9 +25,9 @@ struct RestoreSource {
 // Holds restored data in memory. Only one thread may use it, so callers need not lock the keyspace.
 class Image {
  public:
-  // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the
-  // data need more than `feature_level`. For an archive, the caller must have called
-  // lua::ReserveApplyInterpreter.
+  // Reads and verifies the whole source. Fails if a file is damaged, an encryption key is missing,
+  // or the data requires a feature level above `feature_level`. Before loading an archive, the
+  // caller must call lua::ReserveApplyInterpreter.
   static Result<Image> Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                             Clock* clock);
 
@@ -45,7 +45,8 @@ class Image {
   void DropSlots(FunctionRef<bool(uint16_t slot)> drops);
   // Removes the "shard:" records, which hold the sharding metadata. Deletes no keys.
   void ForgetShard();
-  // Converts a shard's data into an unsharded cluster with the keys that the shard owned.
+  // Converts a shard's data into that of an unsharded cluster, keeping only the keys that the shard
+  // owned.
   void MakeClone();
   // Durably replaces the file at `path` with a backup of the image, encrypted with the current key.
   Status Save(const std::string& path, const Keys& keys);

@@ -20,7 +20,8 @@ Result<raft::RecordPosition> ParsePosition(std::string_view text) {
       fmt::format("--until-index wants INDEX[:RECORD], as kiwi-ctl log shows it, not {}", text));
 }
 
-// Removes a fraction of a second from the front of `in`, and returns its milliseconds.
+// Consumes fractional seconds (such as ".25") from the front of `in`, and returns them as
+// milliseconds.
 int64_t TakeFractionMs(std::string_view* in) {
   if (!in->starts_with('.')) return 0;
   in->remove_prefix(1);
@@ -55,8 +56,8 @@ Result<int64_t> ParseUtc(std::string_view text) {
     std::string_view rest = end;
     const int64_t ms = TakeFractionMs(&rest);
     const int day = parts.tm_mday;
-    // timegm turns 30 February into a day in March, so the check of tm_mday below rejects such
-    // dates.
+    // timegm silently turns an invalid date such as 30 February into a day in March. Detect that by
+    // checking whether it has changed tm_mday.
     const int64_t seconds = timegm(&parts);
     if (rest == "Z" && parts.tm_mday == day) return seconds * 1000 + ms;
   }

@@ -1,5 +1,5 @@
-// Parses the point at which a restore stops. The write at that point is not restored, so that an
-// operator can give the position or the time that `kiwi-ctl log` shows for a bad command.
+// Parses the point at which a restore stops. The write at that point is itself excluded, so to undo
+// a bad command, an operator can simply pass the position or time that `kiwi-ctl log` shows for it.
 #pragma once
 
 #include <cstdint>

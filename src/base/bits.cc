@@ -49,7 +49,7 @@ uint64_t CountBits(std::string_view bytes) {
 size_t FindBit(std::string_view bytes, bool set, size_t begin) {
   const uint64_t skipped = set ? 0 : ~uint64_t{0};
   size_t at = begin / 8;
-  // Returns the bits of the byte at `at` that have the wanted value.
+  // Returns a mask of the bits in bytes[at] that have the wanted value.
   const auto wanted = [&] {
     return static_cast<uint8_t>(static_cast<uint8_t>(bytes[at]) ^ skipped);
   };

@@ -13,7 +13,8 @@ namespace {
 
 constexpr size_t kIdBytesShown = 8;
 
-// An ELF note is a header, the owner's name and the content. The last two are padded to four bytes.
+// Searches ELF notes for the build id. Each note consists of a header, an owner name and the
+// content; the name and the content are each padded to a multiple of four bytes.
 std::string FindBuildId(const char* notes, size_t size) {
   const auto padded = [](size_t n) { return (n + 3) & ~size_t{3}; };
   while (size > sizeof(ElfW(Nhdr))) {

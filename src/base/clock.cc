@@ -24,8 +24,8 @@ class OsClock final : public Clock {
   int64_t WallMs() override { return WallUs() / 1000; }
 
   int64_t WallUs() override { return ReadNs(CLOCK_REALTIME) / 1000; }
-  // Uses CLOCK_BOOTTIME because CLOCK_MONOTONIC stops during a suspend. With that clock, a leader
-  // would wake up believing that its lease is still valid.
+  // Uses CLOCK_BOOTTIME, because CLOCK_MONOTONIC stops while the machine is suspended. A leader
+  // would then wake up believing that its lease is still valid.
   int64_t MonotonicNs() override { return ReadNs(CLOCK_BOOTTIME); }
 };
 

@@ -60,7 +60,8 @@ class Ticks {
   static const Rate rate_;
 };
 
-// Times consecutive calls with one clock read each: the end of one is the start of the next.
+// Times a series of consecutive operations with only one clock read each, by using the end time of
+// one as the start time of the next.
 class LapTimer {
  public:
   LapTimer() : last_(Ticks::Now()) {}

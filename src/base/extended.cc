@@ -10,7 +10,8 @@ namespace kiwi {
 namespace {
 
 struct MpfrThreadState {
-  // The magnitudes of x87 numbers lie in [2^-16445, 2^16384). MPFR's significands lie in [0.5, 1).
+  // Sets the x87 exponent range, in which magnitudes lie in [2^-16445, 2^16384). The exponents
+  // below follow MPFR's convention that significands lie in [0.5, 1).
   MpfrThreadState() {
     mpfr_set_emin(-16444);
     mpfr_set_emax(16384);
@@ -93,7 +94,7 @@ Extended Extended::Max() {
 
 bool Extended::finite() const { return mpfr_number_p(Mpfr(*this).get()) != 0; }
 
-// Scales the number to an integer, because mpfr_snprintf is several times slower.
+// Scales the number to an integer and prints that, because mpfr_snprintf is several times slower.
 std::string Extended::ToString() const {
   KIWI_CHECK(finite(), "only finite numbers are printed");
   Mpfr number(*this);

@@ -1,6 +1,6 @@
-// The 80-bit floating-point number of the x87 unit, computed by MPFR. INCRBYFLOAT and HINCRBYFLOAT
-// use it instead of `long double`, so every node gets the results of Redis on x86-64, whatever its
-// processor.
+// Emulates x87 80-bit floating-point numbers with MPFR. INCRBYFLOAT and HINCRBYFLOAT use this type
+// instead of `long double`, so that every node, whatever its processor, gets the same results as
+// Redis on x86-64.
 #pragma once
 
 #include <cstdint>
@@ -13,16 +13,17 @@ namespace kiwi {
 // and arranges for the thread's MPFR caches to be freed when it exits.
 void PrepareMpfrThread();
 
-// An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, it keeps all 64
-// bits of subnormal numbers, which makes no difference in the 17 decimals that ToString prints.
+// An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, this class keeps
+// 64 bits of precision even for subnormal numbers. The difference does not show in the 17 decimals
+// that ToString prints.
 class Extended {
  public:
   // Constructs zero.
   Extended();
 
   // Parses the whole text as strtold does (including hexadecimal, "inf" and "+1") and rounds to
-  // nearest. Returns false and leaves *value unchanged for other text, a leading space, NaN, 5 KiB
-  // of text or more, and a number that overflows or underflows to zero.
+  // nearest. Returns false, and leaves *value unchanged, if the text is not a number, starts with a
+  // space, is NaN, is 5 KiB or longer, overflows, or underflows to zero.
   static bool Parse(std::string_view text, Extended* value);
 
   static Extended Max();

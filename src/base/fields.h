@@ -56,8 +56,8 @@ void Put(std::string* out, const T& value) {
 template <typename T>
 bool Get(std::string_view* in, T* value);
 
-// Reads the next field of a struct. A missing field keeps its default, which must be valid like any
-// other value.
+// Reads the next field of a struct. If the input has ended, the field keeps its default value; a
+// default struct must still pass its Valid() check.
 template <typename T>
 bool GetField(std::string_view* in, T* field) {
   if (!in->empty()) return Get(in, field);

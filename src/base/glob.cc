@@ -14,8 +14,8 @@ unsigned char FoldCase(char c, bool ignore_case) {
   return ignore_case && byte >= 'A' && byte <= 'Z' ? static_cast<unsigned char>(byte + 32) : byte;
 }
 
-// Returns true if the byte `text` is in the class. `pattern` starts after the '['. Sets *used to
-// the length of the class, including its ']'.
+// Returns true if the byte `text` is in the character class, such as [a-c]. `pattern` starts after
+// the '['. Sets *used to the length of the class, including its ']'.
 bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
   const unsigned char wanted = FoldCase(text, ignore_case);
   size_t i = 0;
@@ -95,7 +95,7 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
     } else {
       matches = false;
     }
-    steps += 1 + used / 16;  // A class can be long, so count its length too.
+    steps += 1 + used / 16;  // A character class can be long, so its length adds to the cost.
     if (steps > kMaxSteps && steps > usual) matches = false;
   }
   if (excess != nullptr && steps > usual) *excess += steps - usual;

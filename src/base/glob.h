@@ -15,8 +15,8 @@ namespace kiwi {
 // Returns true if the pattern matches all of `text`. Backtracks only to the last star, so the cost
 // is at most |pattern| * |text|, even for "a*a*a*a*b".
 //
-// A typical match takes a few steps per byte. If this one takes more, the extra steps are added to
-// *excess, and after ten million steps it gives up and returns false.
+// A typical match takes a few steps per byte. Any steps beyond that allowance are added to *excess.
+// A match that exceeds both the allowance and ten million steps is abandoned, and returns false.
 bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case = false,
                size_t* excess = nullptr);
 

@@ -121,7 +121,8 @@ uint16_t KeySlot(std::string_view key) {
 // --- CRC-32C ---
 
 uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes) {
-  // ISA-L takes the length as an int, and a mutable pointer through which it only reads.
+  // Process the data in chunks, because ISA-L takes the length as an int. It also takes a non-const
+  // pointer, but never writes through it.
   constexpr size_t kChunkBytesMax = size_t{1} << 30;
   while (!bytes.empty()) {
     const std::string_view chunk = bytes.substr(0, kChunkBytesMax);

@@ -29,7 +29,7 @@ inline uint64_t Checksum64(std::string_view bytes) { return Hash64(bytes, 0); }
 uint16_t KeySlot(std::string_view key);
 
 // Hashes client-chosen strings for hash tables. The seed differs between processes, so no reply or
-// replicated change may depend on the order of such a table.
+// replicated change may depend on such a table's iteration order.
 struct StringHash {
   using is_transparent = void;
   size_t operator()(std::string_view text) const {
@@ -43,7 +43,7 @@ struct StringHash {
 // Castagnoli, from ISA-L. It protects sectors, Raft frames, small metadata files, and the log
 // files of RocksDB and LevelDB.
 
-// Returns the checksum of A followed by `bytes`, where `crc` is the checksum of A. Start with 0.
+// Extends `crc`, the checksum of all preceding data, with `bytes`. Pass 0 for the first piece.
 uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes);
 
 // --- CRC-64 ---
@@ -63,8 +63,8 @@ std::string Sha1Hex(std::string_view bytes);
 
 // --- secrets ---
 
-// Compares with libcrypto, in a time that depends only on the length of `given`. Timing therefore
-// reveals neither the content nor the length of `secret`.
+// Compares two secrets with libcrypto, in a time that depends only on the length of `given`. Timing
+// therefore reveals neither the content nor the length of `secret`.
 bool SameSecret(std::string_view given, std::string_view secret);
 
 }  // namespace kiwi

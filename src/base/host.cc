@@ -32,7 +32,7 @@ bool IsHost(const std::string& text) {
   std::string_view name = text;
   if (name.ends_with('.')) name.remove_suffix(1);
   if (name.empty() || name.size() > kHostNameMax) return false;
-  // A name that ends in a number is a malformed address.
+  // Reject a name whose last label is all digits: it is a malformed IP address, not a host name.
   const std::string_view last = name.substr(name.rfind('.') + 1);
   if (std::all_of(last.begin(), last.end(), [](unsigned char c) { return std::isdigit(c) != 0; })) {
     return false;

@@ -38,7 +38,8 @@ std::optional<LogLevel> LogLevelOf(std::string_view name) {
   return std::nullopt;
 }
 
-// Formats lines for a LogFile. Once the file accepts lines again, reports how many were dropped.
+// Formats lines and writes them to a LogFile. Lines that cannot be written are dropped, and their
+// number is reported once writing works again.
 class FileSink final : public spdlog::sinks::base_sink<std::mutex> {
  public:
   explicit FileSink(std::unique_ptr<LogFile> file) : file_(std::move(file)) {
@@ -137,8 +138,8 @@ void LogLine(size_t module, LogLevel level, std::string line) {
 
 namespace {
 
-// Limits the members of a JSON line, because making their names unique takes cubic time. Further
-// fields are appended to the event text.
+// The maximum number of fields in a JSON line. It is limited because making the names unique takes
+// cubic time. Any further fields are appended to the event text.
 constexpr size_t kLogFieldsMax = 64;
 
 struct LogField {
@@ -159,8 +160,8 @@ size_t NameLength(std::string_view text) {
   return name < text.size() && text[name] == '=' ? name : 0;
 }
 
-// Quotes inside a value are not escaped. The closing quote is the one that precedes another field
-// or the end of the text.
+// Finds the end of a quoted value. Quotes inside a value are not escaped, so the closing quote is
+// the first one that is followed by another field or by the end of the text.
 size_t FindClosingQuote(std::string_view text) {
   for (size_t at = text.find('"'); at != std::string_view::npos; at = text.find('"', at + 1)) {
     const std::string_view rest = text.substr(at + 1);
@@ -224,7 +225,8 @@ std::string JsonLogLine(const LogRecord& record) {
   line["level"] = record.level;
   line["module"] = record.module;
   line["thread"] = record.thread;
-  line["event"] = nullptr;  // Reserves the name and its position before the fields.
+  // Add "event" now, so that it comes before the fields and none of them can take its name.
+  line["event"] = nullptr;
   for (std::string_view text = record.text; !text.empty();) {
     if (text.front() == ' ') {
       text.remove_prefix(1);

@@ -3,8 +3,8 @@
 //
 //   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
 //
-// Each top-level folder of src/ is a module with its own level. A disabled line costs one load from
-// a fixed address.
+// Each top-level folder of src/ is a module with its own log level. A log statement below that
+// level costs only one load from a fixed address.
 #pragma once
 
 #include <spdlog/fmt/fmt.h>
@@ -23,11 +23,11 @@
 
 namespace kiwi {
 
-// kInfo is 0, so that it is the level of all modules before InitLog.
+// kInfo is 0, so that all modules log at kInfo until InitLog is called.
 enum class LogLevel : int8_t { kTrace = -2, kDebug, kInfo, kWarn, kError, kOff };
 enum class LogFormat : uint8_t { kText, kJson };
 
-// The folders of src/; lines of other files count as "other".
+// One log module per folder of src/. Lines logged from any other file belong to "other".
 inline constexpr auto kLogModules = std::to_array<std::string_view>(
     {"other", "backup", "base", "clients", "cluster", "commands", "config", "ctl", "datadir",
      "keyspace", "monitoring", "net", "raft", "request", "server", "storage"});
@@ -59,8 +59,8 @@ struct LogOptions {
 
 // Call once, before any thread starts. Until then, lines go to standard error at kInfo.
 Status InitLog(const LogOptions& options);
-// Applies `general` to all modules except those listed in `modules`, such as "raft=debug". Returns
-// kInvalidArgument, naming the first invalid word.
+// Parses log levels. `modules` holds overrides such as "raft=debug", and `general` is the level of
+// all other modules. On error, returns kInvalidArgument and names the first invalid word.
 Result<LogLevels> ParseLogLevels(std::string_view general, std::span<const std::string> modules);
 void SetLogLevels(const LogLevels& levels);
 void SetLogFormat(LogFormat format);
@@ -106,9 +106,9 @@ struct LogRecord {
   std::string_view text;  // an event, then key=value or key="a value" fields
 };
 
-// Returns the JSON line, with its newline. Unquoted numbers, true and false become JSON numbers and
-// booleans, except for trace ids. A field whose name is already used gets the suffix "_". Invalid
-// UTF-8 becomes U+FFFD.
+// Formats the record as one line of JSON, including the newline. Unquoted numbers, true and false
+// become JSON numbers and booleans, except in trace ids. A duplicate field name gets the suffix
+// "_". Invalid UTF-8 becomes U+FFFD.
 std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi

@@ -72,7 +72,8 @@ bool LogFile::Write(std::string_view text) {
 
 size_t LogFile::WriteLines(std::string_view lines) {
   if (!FollowPath()) return 0;
-  return lines.substr(0, Put(lines)).rfind('\n') + 1;  // npos + 1 is 0.
+  // If no line was written completely, rfind returns npos, and npos + 1 wraps to 0.
+  return lines.substr(0, Put(lines)).rfind('\n') + 1;
 }
 
 bool LogFile::Sync() {

@@ -15,8 +15,9 @@ class LogFile {
  public:
   // Writes to standard error.
   LogFile() = default;
-  // Opens the file for appending, and creates it and its folder if necessary. On a full disk, lines
-  // go to standard error until the file can be created. Returns kIo for any other failure.
+  // Opens the file for appending, and creates it and its folder if necessary. If the disk is too
+  // full to create the file, lines go to standard error until creating it succeeds. Returns kIo for
+  // any other failure.
   static Result<std::unique_ptr<LogFile>> Open(std::string path, unsigned mode = 0644);
   ~LogFile();
   LogFile(const LogFile&) = delete;
@@ -25,8 +26,8 @@ class LogFile {
   // Returns false unless all of the text was written. Reopens the path first if the file was
   // renamed or deleted, so log rotation needs no signal.
   bool Write(std::string_view text);
-  // Appends `lines`, or nothing if the path cannot be opened. Returns the length in bytes of the
-  // lines that were written completely, so that the caller can retry the rest.
+  // Appends `lines`, or writes nothing if the path cannot be opened. Returns the total size in
+  // bytes of the completely written lines, so that the caller can retry the rest.
   size_t WriteLines(std::string_view lines);
   // Waits until the written bytes are durable. Returns false if the disk has failed.
   bool Sync();

@@ -7,8 +7,8 @@
 namespace kiwi {
 namespace {
 
-// How often a thread spins before it sleeps. Keyspace stripes are held for about a microsecond, so
-// spinning avoids most sleeps.
+// The number of spin iterations before a thread sleeps. Stripe locks are held for about a
+// microsecond, so spinning avoids most sleeps.
 constexpr int kSpins = 64;
 
 void Pause() {
@@ -19,8 +19,9 @@ void Pause() {
 
 }  // namespace
 
-// A thread sets kSleepers before it sleeps, in the same word that it waits on. Unlocking clears the
-// flags and wakes all sleepers. Those that lose the race set the flags again.
+// Before a thread sleeps, it sets kSleepers in state_, the word that it waits on. Unlocking clears
+// the waiters' flags and wakes all sleepers. Threads that then fail to get the lock set the flags
+// again.
 
 void SharedMutex::LockSlow() {
   for (int spins = 0;; ++spins) {

@@ -80,8 +80,8 @@ bool ParseLenientUint64(std::string_view text, uint64_t* value) {
 }
 
 bool ParseDouble(std::string_view text, double* value) {
-  // from_chars parses the common forms without a copy. The rest goes to strtod, which needs a
-  // terminator.
+  // Try from_chars first, which parses the common forms without copying. Other forms go to strtod,
+  // which needs a NUL-terminated copy.
   double parsed = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), parsed);
   if (error == std::errc() && end == text.data() + text.size() && !std::isnan(parsed)) {

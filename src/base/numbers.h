@@ -9,9 +9,9 @@
 
 namespace kiwi {
 
-// Enough for any int64_t, its sign included.
+// The buffer size for any int64_t in decimal, including its sign.
 inline constexpr size_t kMaxInt64Chars = 20;
-// Enough for any double that FormatDouble writes.
+// The buffer size for any output of FormatDouble.
 inline constexpr size_t kMaxDoubleChars = 40;
 
 // Accepts only the canonical form: an optional minus and digits. Rejects a plus, spaces, leading
@@ -34,8 +34,8 @@ bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 inline char* FormatInt64(char* out, int64_t value) {
   return std::to_chars(out, out + kMaxInt64Chars, value).ptr;
 }
-// Writes the shortest text that reads back as `value`, or "inf", "-inf" or "nan". Integers up to
-// 2^62 keep all their digits.
+// Writes the shortest text that parses back to `value`, or "inf", "-inf" or "nan". Integers up to
+// 2^62 are written in full, without an exponent.
 char* FormatDouble(char* out, double value);
 
 }  // namespace kiwi

@@ -1,9 +1,10 @@
-// Trigonometry with bit-identical results on every machine, for use in replicated state. The last
-// bit of the C library's results depends on its version and on the processor.
+// Trigonometric functions that give bit-identical results on every machine, for use in replicated
+// state. The C library is unsuitable, because the last bit of its results depends on the library
+// version and on the processor.
 //
-// The functions use only exactly rounded operations, in double-double precision. Results are
-// correctly rounded in all but one of many millions of cases. They are several times slower than
-// the C library, but far faster than MPFR (docs/decisions/040-libraries.md).
+// These functions use only exactly rounded operations, in double-double precision. Only one result
+// in many millions is not correctly rounded. They are several times slower than the C library, but
+// far faster than MPFR (docs/decisions/040-libraries.md).
 #pragma once
 
 namespace kiwi {

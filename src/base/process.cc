@@ -37,9 +37,9 @@ std::string ReadSecretVariable(const std::string& name) {
   char* const original = std::getenv(name.c_str());
   if (original == nullptr) return {};
   std::string value = original;
-  // /proc shows the memory that held the environment at exec(). setenv() moves the value elsewhere,
-  // so the original can be wiped. If this function is called again for the same variable, setenv()
-  // does not move the value, which must then be left intact.
+  // Wipe the original value, because /proc shows the memory that held the environment at exec().
+  // setenv() first copies the value elsewhere, so getenv() keeps working. On a repeated call for
+  // the same variable, setenv() reuses that copy, which must not be wiped.
   if (setenv(name.c_str(), value.c_str(), 1) == 0 && std::getenv(name.c_str()) != original) {
     std::fill_n(original, value.size(), '\0');
   }

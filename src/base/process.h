@@ -1,4 +1,4 @@
-// Operations on the whole process: its allocator, and what `ps` shows of it.
+// Process-wide operations: controlling the allocator, and hiding secrets from `ps`.
 #pragma once
 
 #include <span>
@@ -26,8 +26,8 @@ inline constexpr std::string_view kMaskedArgument = "*";
 // that is longer than its argument is truncated.
 void OverwriteArguments(std::span<char*> argv, std::span<const std::string> shown);
 
-// Returns the value of an environment variable, or "" if it is not set. The variable stays set for
-// getenv() and exec(), but the process list no longer shows its value.
+// Returns the value of an environment variable, or "" if it is not set, and hides that value from
+// `ps` and /proc. The variable stays set for getenv() and exec().
 std::string ReadSecretVariable(const std::string& name);
 
 }  // namespace kiwi

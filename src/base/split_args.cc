@@ -33,8 +33,8 @@ char Unescape(char c) {
   }
 }
 
-// Unescapes the quoted text at line[*read] to line[*write], and advances *read past the closing
-// quote. Returns false if there is no closing quote.
+// Reads quoted text starting at line[*read], and writes it, unescaped, starting at line[*write].
+// Advances *read past the closing quote. Returns false if there is no closing quote.
 bool ReadQuoted(char* line, size_t size, char quote, size_t* read, size_t* write) {
   size_t r = *read;
   while (r < size && line[r] != '\0') {

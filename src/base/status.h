@@ -20,7 +20,7 @@ enum class StatusCode : unsigned char {
   kInvalidArgument = 2,    // The request is refused; repeating it unchanged does not help.
   kCorruption = 3,         // Bytes fail their checksum, or are malformed.
   kIo = 4,                 // The disk failed; the effect of the operation is unknown.
-  kNoSpace = 5,            // The disk is full; like kIo, but ends when space is freed.
+  kNoSpace = 5,            // The disk is full. Like kIo, but clears once space is freed.
   kBusy = 6,               // A limit was reached, or other work is in progress; try again later.
   kUnavailable = 7,        // A node, resource or log entry that is needed is not available now.
   kCompacted = 8,          // Raft: the index precedes the first retained entry.
@@ -33,7 +33,8 @@ enum class StatusCode : unsigned char {
   kNetwork = 15,        // A connection failed or timed out; a request may still have arrived.
   kAborted = 16,        // Interrupted, as by a shutdown or a failover; may be partly done.
 
-  // These codes stay within a process: ToWireCode replaces them. Add new codes here.
+  // The following codes are never sent to other nodes: ToWireCode maps them to the codes above. Add
+  // new codes here.
   kUnknownOutcome,      // A change was submitted but not confirmed; it may still take effect.
   kFailedPrecondition,  // The current state does not allow the operation, so nothing was done.
   kMismatch,            // The server or log history that was found is not the expected one.

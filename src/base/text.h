@@ -32,9 +32,9 @@ inline std::string AsciiUpper(std::string_view text) {
   return upper;
 }
 
-// Makes text from a client safe for logs, metric labels and spans. Returns one line of valid UTF-8,
-// in which invalid bytes and control characters other than tab become \xNN. After `bytes_max`
-// bytes, "..." replaces the rest.
+// Makes client-supplied text safe for logs, metric labels and spans. Returns one line of valid
+// UTF-8, in which invalid bytes and control characters (except tab) are escaped as \xNN. Text
+// longer than `bytes_max` bytes is truncated and ends in "...".
 std::string Printable(std::string_view text, size_t bytes_max);
 
 }  // namespace kiwi

@@ -1,4 +1,4 @@
-// Threads: how they start, whether they may block, and a background thread for services.
+// Thread helpers: StartThread, the MayBlock flag, and ServiceThread for background work.
 #pragma once
 
 #include <pthread.h>
@@ -35,19 +35,20 @@ template <typename Run>
 }
 
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
-// Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
+// Net loops must not block, nor may a thread that holds stripe locks (see ThreadMayBlock).
 //
 // MayBlock describes the thread, not the work. Slow work is marked by scheduler::Affinity for a
 // task, and by raft::Proposal::slow for a write.
 enum class MayBlock : bool { kNo, kYes };
 
-// A background thread that runs either posted tasks (in order) and a periodic tick, or a loop that
-// its owner supplies. State that only this thread uses needs no lock. Thread-safe.
+// A background thread with two modes: it either runs posted tasks in order, along with a periodic
+// tick, or it runs a loop supplied by its owner. State that only this thread uses needs no lock.
+// Thread-safe.
 class ServiceThread {
  public:
   using Reply = std::function<void(Result<std::string>)>;
 
-  // Pass this to Sleep in order to wait for Wake or Stop.
+  // Pass this duration to Sleep to wait until Wake or Stop is called.
   static constexpr std::chrono::hours kUntilWoken{24};
 
   explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
@@ -67,18 +68,19 @@ class ServiceThread {
   // Waits for the current task to finish, and drops the queued ones. Idempotent.
   void Stop();
 
-  // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
+  // Queues a task. Returns false if `tasks_max` tasks are already queued, or if Stop has been
+  // called.
   bool Post(std::function<void()> task);
   // Wraps `answer` in an asynchronous request handler, which any thread may call. The handler posts
   // a task that passes the result of `answer` to the Reply, or replies with kBusy if Post fails.
   std::function<void(std::string, Reply)> Handler(
       std::function<Result<std::string>(const std::string&)> answer);
   void Wake();
-  // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false
-  // after Stop.
+  // Called from the `loop` passed to StartLoop. Sleeps until `duration` has passed, or until Wake
+  // or Stop is called. Returns false once Stop has been called.
   bool Sleep(std::chrono::nanoseconds duration);
   bool stopping() const { return stopping_; }
-  // The flag that stopping() reads, for long calls that poll it.
+  // Exposes the flag behind stopping(), so that long-running calls can poll it.
   const std::atomic<bool>& stop_flag() const { return stopping_; }
 
  private:

@@ -14,27 +14,30 @@ namespace kiwi {
 
 // A read of at most this many elements is short enough for a net loop.
 inline constexpr size_t kShortCount = 128;
-// A read visits at most this many elements under its locks, and defers the rest of its reply.
+// A read visits at most this many elements while holding its stripe locks. The rest of its reply is
+// produced later.
 inline constexpr size_t kMaxStepsAtOnce = 4096;
-// A flush of at most this many keys marks each of them as modified, for WATCH.
+// For WATCH, a flush marks each key as modified individually only if there are at most this many
+// keys.
 inline constexpr size_t kNoteEachMax = 4096;
 
 // --- value_bytes: of a stored value ---
 
-// A larger value is stored outside its Object, because a checkpoint copies the inline values of up
-// to 32 objects at once.
+// Values up to this size are stored inline in their Object. The limit is low because a checkpoint
+// copies the inline values of up to 32 objects at once.
 inline constexpr size_t kInlineValueMax = 1536;
 // A string of at most this size is always copied into the reply under the lock, because deferring
 // the copy would not pay off.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
-// A net loop may run a call if the total size of its arguments and values is at most this.
+// A command may run on a net loop if its arguments and values total at most this many bytes.
 inline constexpr size_t kSmallValueBytes = 8 << 10;
 // The longest string in which a net loop may search for bits or count them.
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
-// A read copies at most this many bytes under its locks, and defers the rest of its reply.
+// A read copies at most this many bytes while holding its stripe locks. The rest of its reply is
+// produced later.
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
-// A connection pauses executing requests once its unsent replies exceed this size, so that they can
-// be sent.
+// A connection stops executing requests once its unsent replies exceed this size, so that the
+// replies can be sent first.
 inline constexpr size_t kPassReplyBytesMax = 1 << 20;
 // Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100 us.
 inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
@@ -43,14 +46,15 @@ inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // A command with more arguments always goes to a worker; a net loop does not even prepare it.
 inline constexpr size_t kFewArguments = 64;
-// PFCOUNT merges at most this many keys under their locks.
+// PFCOUNT merges at most this many keys while holding their stripe locks. With more keys, the merge
+// is deferred.
 inline constexpr size_t kMaxKeysAtOnce = 128;
-// A transaction with more arguments or watched keys runs on a worker.
+// A transaction runs on a worker if it has more than this many arguments or watched keys.
 inline constexpr size_t kFastQueueArguments = 256;
 
 // --- argument_bytes: of one argument ---
 
-// A write that adds at most this many bytes is short enough for a net loop.
+// A write may run on a net loop if it adds at most this many bytes.
 inline constexpr size_t kShortGrowth = 64 << 10;
 // A write that adds at most this many bytes is admitted as long as maxmemory is not yet exceeded,
 // as in Redis. A larger write must fit below the limit.
@@ -65,11 +69,11 @@ inline constexpr size_t kUploadBytesMin = 2 << 20;
 
 // --- commands: of a pipeline or a transaction ---
 
-// A net loop may run a normally slow command itself if its values are small, but only this many
-// times in one pass over a batch (request::Pass).
+// A normally slow command may run on a net loop if its values are small. One pass over a batch
+// (request::Pass) makes at most this many such exceptions.
 inline constexpr size_t kSmallCallsMax = 32;
-// At most this many reads that follow a write in a pipeline are handed to the applier along with
-// the writes.
+// When reads follow writes in a pipeline, at most this many of the reads are handed to the applier
+// together with the writes.
 inline constexpr size_t kAttachedReadsMax = 128;
 // A batch has at most this many requests.
 inline constexpr size_t kMaxBatchRequests = 1024;

@@ -15,8 +15,9 @@ namespace kiwi {
 namespace {
 
 constexpr size_t kTraceLinesMax = 8192;
-constexpr size_t kTraceTextMax = 512;  // limits all retained lines to a few megabytes
-constexpr int kLoggedStagesMax = 200;  // Per second.
+// The length limit of a retained line. It keeps the total to a few megabytes.
+constexpr size_t kTraceTextMax = 512;
+constexpr int kLoggedStagesMax = 200;  // At most this many trace lines are logged per second.
 
 thread_local const std::string* t_trace = nullptr;
 
@@ -56,7 +57,7 @@ class TraceStore {
   mutable Mutex mu_;
   std::deque<Kept> lines_ KIWI_GUARDED_BY(mu_);
   int64_t second_ KIWI_GUARDED_BY(mu_) = 0;
-  int logged_ KIWI_GUARDED_BY(mu_) = 0;  // in this second
+  int logged_ KIWI_GUARDED_BY(mu_) = 0;  // The number of lines logged in the current second.
 };
 
 TraceStore& Traces() {
@@ -109,7 +110,7 @@ std::vector<TraceLine> FindTrace(std::string_view id) { return Traces().Find(id)
 
 namespace {
 
-// The fields are the version, the trace id, the span id and the flags.
+// The layout of a W3C traceparent: version, trace id, span id and flags.
 constexpr std::string_view kTraceParentForm =
     "xx-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx-xxxxxxxxxxxxxxxx-xx";
 
@@ -129,7 +130,7 @@ std::optional<SpanContext> ParseTraceParent(std::string_view text) {
     std::from_chars(text.data() + begin, text.data() + begin + digits, number, 16);
     return number;
   };
-  // Later versions may append fields.
+  // Traceparent versions after 0 may append further fields.
   const uint64_t version = field(0, 2);
   const std::string_view rest = text.substr(kTraceParentForm.size());
   if (version == 0xff || (!rest.empty() && (version == 0 || rest.front() != '-'))) {

@@ -20,7 +20,8 @@
 namespace kiwi {
 
 inline constexpr size_t kTraceIdBytesMax = 64;
-// The start of a trace's first line, on the node that serves the client.
+// The text with which the first line of each trace begins. The node that serves the client logs
+// that line.
 inline constexpr std::string_view kTraceStart = "request received";
 using TraceId = std::shared_ptr<const std::string>;  // null: the request is not traced
 
@@ -58,9 +59,9 @@ struct TraceLine {
   std::string text;
 };
 
-// Keeps a line about a traced request for RAFT.TRACE, and logs it at kInfo. The logging is
-// rate-limited, so that clients cannot fill the disk. Does nothing if spans are enabled and `id` is
-// a W3C traceparent.
+// Logs a line about a traced request at kInfo, and retains the line for RAFT.TRACE. The logging is
+// rate-limited, so that clients cannot fill the disk. Does nothing if OpenTelemetry spans are
+// enabled and `id` is a W3C traceparent.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // Returns the retained lines of a request, oldest first.
@@ -113,7 +114,8 @@ class SpanQueue {
   void SetEnabled(bool enabled) { enabled_.store(enabled, std::memory_order_relaxed); }
   bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
   void SetSampling(uint64_t one_in) { one_in_.store(one_in, std::memory_order_relaxed); }
-  // Returns true with a probability of 1 / `one_in` (see SetSampling), and never if that is 0.
+  // Returns true with a probability of 1 / `one_in` (see SetSampling). Always returns false if
+  // `one_in` is 0.
   bool Sample() const {
     if (!enabled()) return false;
     const uint64_t one_in = one_in_.load(std::memory_order_relaxed);

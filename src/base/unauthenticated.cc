@@ -18,9 +18,10 @@ std::string_view AddressBytes(const void* bytes, size_t size) {
   return {static_cast<const char*>(bytes), size};
 }
 
-// Returns the stage to evict from. Chooses kSilent only while at least a quarter of the
-// unauthenticated connections are silent. Every connection starts out silent, so an attacker whose
-// connections all send bytes could otherwise get each new client evicted before its first byte.
+// Returns the stage to evict from. Chooses kSilent only if at least a quarter of the
+// unauthenticated connections are silent. Every connection starts out silent, so without this rule
+// an attacker could send bytes on all of its own connections, and get each new client evicted
+// before that client's first byte arrives.
 Evictable::Stage StageToEvict(std::span<const Evictable> connections) {
   using Stage = Evictable::Stage;
   const auto silent = std::ranges::count(connections, Stage::kSilent, &Evictable::stage);

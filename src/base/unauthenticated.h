@@ -1,5 +1,5 @@
-// How all ports treat unauthenticated peers: how long the reply to a login is delayed, and which
-// connection is evicted when there are too many
+// Defenses against unauthenticated peers, shared by all ports: delaying login replies, and choosing
+// which connection to evict when there are too many
 // (docs/decisions/079-unauthenticated-connections.md).
 #pragma once
 
@@ -15,7 +15,8 @@ namespace kiwi {
 // Identifies the origin of a connection: an IPv4 address, or the /64 network of an IPv6 address.
 using PeerSource = uint64_t;
 
-// Returns the source of a connected socket. Unix sockets and broken connections share one source.
+// Returns the PeerSource of a connected socket. All Unix sockets and broken connections map to the
+// same PeerSource.
 PeerSource SourceOf(int fd);
 
 // Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per
@@ -43,7 +44,7 @@ class LoginThrottle {
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
-// A connection that may be evicted for a new one.
+// A connection that may be evicted to make room for a new one.
 struct Evictable {
   enum class Stage : uint8_t { kSilent, kTalking, kLoggedIn };
 
@@ -56,9 +57,9 @@ struct Evictable {
 };
 
 // Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest
-// first. Normally prefers connections that have sent nothing (kSilent), then those that have not
-// logged in (kTalking), and logged-in ones last. Within that stage, it picks the oldest connection
-// of the source that has the most connections.
+// first. First chooses a stage: normally connections that have sent nothing (kSilent), then those
+// that have not logged in (kTalking), and logged-in ones last. Within that stage, picks the oldest
+// connection from the PeerSource that has the most connections.
 size_t ChooseEvicted(std::span<const Evictable> connections);
 
 }  // namespace kiwi

@@ -27,11 +27,12 @@ using keyspace::Records;
 
 constexpr std::string_view kKeepUsersCommand = "_keep-users";
 constexpr std::string_view kAddUsers = "add";
-// The common prefix of the per-user records (acl::kUserRecords) and of the records about all users.
+// The name prefix of all ACL records: both the per-user records (acl::kUserRecords) and those that
+// concern all users.
 constexpr std::string_view kAllUserRecords = "user";
-// A record with this prefix holds the version in which a user was created. A shard that has missed
-// some versions uses it to detect that a user was deleted and created again. Users that predate
-// version 1 have no such record.
+// For each ACL user, a record with this prefix holds the shared state version in which the user was
+// created. This lets a shard that has missed some versions detect that the user was deleted and
+// created again. Users that predate version 1 have no such record.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
 
 struct SharedUser {
@@ -114,8 +115,8 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   return state;
 }
 
-// Stores the users and the version. Only users that differ are touched, so that the others keep
-// their connections.
+// Stores the ACL users and the version. Unchanged users are left untouched, so that their clients
+// stay connected.
 void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
   for (const SharedUser& present : CaptureUsers(records)) {
     const SharedUser* const wanted = FindSharedUser(users, present.name);
@@ -140,8 +141,9 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
       wanted.*setting->value = value;
   }
   if (keyspace.ChangeSettings(wanted).ok()) return {};
-  // Retry with the current number of databases: lowering it fails while a dropped database has
-  // keys, and that must not keep the rest of the copy, such as a new password, from taking effect.
+  // Lowering the number of databases fails while one of the dropped databases still has keys. Retry
+  // without changing that number, so that the rest of the shared state, such as a new password,
+  // still takes effect.
   wanted.databases = keyspace.databases();
   return keyspace.ChangeSettings(wanted);
 }
@@ -172,7 +174,7 @@ Status KeepUsers(Records& records, Args args) {
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
   KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
-  // Store the version before `newest`, so that this shard still accepts the full copy with version
+  // Record the version as `newest` - 1, so that this shard still accepts the full copy with version
   // `newest`, which also has the functions and settings.
   if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
   return {};
@@ -180,9 +182,9 @@ Status KeepUsers(Records& records, Args args) {
 
 // --- changes by clients ---
 
-// Runs the handler of an internal write that changes users, functions or settings. The first shard
-// raises its version if the state changes, and any other shard refuses the write. The caller holds
-// all stripes.
+// Runs kChange, the handler of an internal write that changes ACL users, functions or settings. In
+// a sharded cluster, only the first shard accepts the write, and it increments the shared state's
+// version if anything has changed. The caller must hold every stripe's lock.
 template <Handler kChange>
 void Shared(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
@@ -190,8 +192,8 @@ void Shared(Context& ctx) {
   if (!IsFirstShard(records))
     return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
 
-  // Raise the version only if the state differs afterwards, because cluster clients repeat a change
-  // on every node.
+  // Increment the version only if the state has really changed, because cluster clients send the
+  // same change to every node.
   const SharedState before = CaptureSharedState(ctx.keyspace);
   kChange(ctx);
   const SharedState after = CaptureSharedState(ctx.keyspace);

@@ -19,55 +19,58 @@
 
 namespace kiwi::commands {
 
-// The record with the shard's encoded state (cluster/shards/core/state.h). Absent in a cluster
-// without shards.
+// The name of the record that holds the shard's encoded state (cluster/shards/core/state.h). The
+// record does not exist in an unsharded cluster.
 inline constexpr std::string_view kShardRecord = "shard:state";
 // The flags of the internal commands that change the shared state or the state of a shard.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 // Replies with OK, with TRYAGAIN for kBusy, or with ERR.
 void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status);
 
-// `_shared-copy <version> <state>` replaces a shard's copy of the shared state, unless that copy is
-// at least as new.
+// `_shared-copy <version> <state>` replaces a shard's copy of the shared state, unless the shard
+// already has that version or a later one.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
-// The record with the version of the shared state, in decimal. The first shard has no such record
-// until the state first changes.
+// The name of the record that holds the shared state's version, in decimal. On the first shard, the
+// record does not exist until the state first changes.
 inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 
 // Returns the version of this shard's shared state, which never decreases. It is at least 1 on the
-// first shard. It is 0 on a shard that has no copy yet, and in a cluster without shards. The caller
-// holds a stripe.
+// first shard. It is 0 on a shard that has no copy yet, and in an unsharded cluster. The caller
+// must hold at least one stripe lock.
 uint64_t SharedVersion(const keyspace::Records& records);
-// Encodes the users, functions and settings as the <state> of kSharedCopyCommand. The caller holds
-// a stripe.
+// Encodes the ACL users, functions and settings as the <state> argument of kSharedCopyCommand. The
+// caller must hold at least one stripe lock.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state);
 
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Works like `_config`, but has no effect once any setting has been changed. The first leader of a
-// new cluster logs it.
+// Sets a cluster's initial settings. Works like `_config`, but has no effect once any setting has
+// been changed. The first leader of a new cluster proposes this command.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted);
 
-// Returns true for a well-formed internal write by which a client changes the shared state.
+// Returns true if `args` is a well-formed internal write that carries a client's change to the
+// shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
-// Encodes the records that hold the ACL users and their version. The caller holds a stripe.
+// Encodes the records that hold the ACL users and the shared state's version. The caller must hold
+// at least one stripe lock.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces the users and their version with those in `encoded`, a result of EncodeUsers. With
-// `add`, it keeps the users that `encoded` lacks, and never replaces an existing default user with
-// one that needs no password.
+// Replaces the ACL users and their version with those in `encoded`, a result of EncodeUsers. If
+// `add` is true, existing users that are not in `encoded` are kept, and an existing default user is
+// never replaced by one that needs no password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
-// Returns the command that gives a recovered cluster the users in `encoded`, as InstallEncodedUsers
-// does. The command has no effect on a shard that has a later version.
+// Returns the command that installs the ACL users from `encoded` in a recovered cluster, as
+// InstallEncodedUsers does. The command has no effect on a shard whose shared state has a later
+// version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
-// Applies only the users and the version of a `_shared-copy` or `_keep-users` command. Ignores
-// other commands.
+// Applies part of a `_shared-copy` or `_keep-users` command to `records`: only the ACL users and
+// the version. Ignores other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
 // Applies a logged command to `records` if it changes ACL users, and ignores it otherwise.

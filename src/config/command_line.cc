@@ -11,8 +11,9 @@
 namespace kiwi::config {
 namespace {
 
-// Removes a flag that is not a configuration option because it applies to a single start, such as
-// --restore-from. Returns its value, or an empty string if it was not given.
+// Removes the flag `name` from line->overrides, and returns its value, or an empty string if it was
+// not given. Used for flags such as --restore-from, which apply to a single start and so are not
+// configuration options.
 Result<std::string> TakeFlag(std::string_view name, std::string_view wants, CommandLine* line) {
   const auto flag = std::find_if(line->overrides.begin(), line->overrides.end(),
                                  [name](const Override& o) { return o.name == name; });
@@ -36,7 +37,8 @@ Status TakeRestore(CommandLine* line) {
           "command line: --until-index, --until-time and --keep-ttl need --restore-from"};
 }
 
-// Returns true if the next argument is the value of the last option, even if it begins with a dash.
+// Returns true if the most recent option still needs a text value, in which case the next argument
+// is that value even if it begins with a dash.
 bool AwaitsText(const CommandLine& line) {
   if (line.overrides.empty() || !line.overrides.back().words.empty()) return false;
   const auto option = FindOption(line.overrides.back().name);

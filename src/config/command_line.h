@@ -20,8 +20,8 @@ struct Override {
   std::vector<std::string> words;  // The arguments up to the next one that begins with --.
 };
 
-// The name of a special Override that holds the text of the standard input, which is parsed like a
-// file.
+// The name of the special Override that holds the text read from standard input. That text is
+// parsed like a configuration file.
 inline constexpr std::string_view kStandardInput = "-";
 
 struct CommandLine {
@@ -29,7 +29,9 @@ struct CommandLine {
   bool version = false;
   bool print_config = false;
   bool check_config = false;
-  bool reads_stdin = false;  // The caller must put kStandardInput before the other overrides.
+  // If true, the caller must read standard input, and insert the text as a kStandardInput override
+  // before all others.
+  bool reads_stdin = false;
   std::string file;          // Empty if there is none.
   std::string restore_from;  // The backup to start from, or empty.
   // --until-index, --until-time and --keep-ttl, which require restore_from. A string is empty if
@@ -40,20 +42,21 @@ struct CommandLine {
   std::vector<Override> overrides;
 };
 
-// `args` must not include the program's name. Errors are kConfig.
+// `args` must not include the program name. Errors have the status code kConfig.
 Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
 
 // Returns the arguments with kMaskedArgument in place of each secret.
 std::vector<std::string> MaskSecrets(std::span<const std::string> args);
 
-// Removes --restore-from, --until-index, --until-time and --keep-ttl from arguments that
-// ParseCommandLine has accepted.
+// Removes --restore-from, --until-index, --until-time and --keep-ttl from `args`. The arguments
+// must already have been accepted by ParseCommandLine.
 void RemoveRestoreArgs(std::vector<std::string>* args);
 
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();
-// Returns a configuration file with every option that has an effect, set to its default. The basic
-// options come first. utils/generate_reference.py parses this text.
+// Returns the text of a configuration file that sets every option to its default, leaving out
+// options that have no effect. The basic options come first. utils/generate_reference.py parses
+// this text.
 std::string AllOptionsAsFile();
 
 }  // namespace kiwi::config

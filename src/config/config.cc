@@ -13,7 +13,8 @@ namespace {
 
 Status Error(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 
-// Attributes a failure to the option at this position of a CONFIG SET.
+// Converts a failed `status` into a SetError for the option at pairs[position]. Returns nullopt if
+// `status` is OK.
 std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, const Status& status) {
   if (status.ok()) return std::nullopt;
   return SetError{.name = std::string(pairs[static_cast<size_t>(position)].first),
@@ -23,7 +24,7 @@ std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, cons
 // Returns the option's value according to the configuration file `text`.
 Value ValueInFile(std::string_view text, size_t option) {
   Loader loader;
-  (void)loader.ReadText(text, "");  // RewriteText reports an invalid text.
+  (void)loader.ReadText(text, "");  // Ignore errors here, because RewriteText reports them.
   return loader.Values()[option];
 }
 
@@ -197,8 +198,8 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
       const Value& current = (*values)[*option];
       const auto value =
           ParseValueText(Options()[*option], pair.second, /*verbatim=*/true, current);
-      // An immutable secret is refused even with its current value, because success would confirm a
-      // guess.
+      // Refuse to set an immutable secret even to its current value. Otherwise a client could use
+      // CONFIG SET to test guesses.
       const bool secret = Options()[*option].Has(kSecret) && !current.text.empty();
       if (!value.ok() || value->text != current.text || secret) {
         return fail(name, "can't set immutable config");
@@ -307,7 +308,8 @@ Status Config::CheckNextStart(std::string_view text) const {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
                         ReadSources(text, file_, overrides_, variables_));
   for (const size_t option : external_) {
-    // Skip options that came from the environment, which `next` has read too.
+    // Copy only the values that came from secret files. `next` has already read those from the
+    // environment.
     if (std::ranges::count(next->external_, option) != 0) continue;
     Value secret = At(option);
     MutexLock lock(next->mu_);

@@ -1,6 +1,6 @@
-// The server's configuration. Each source overrides the earlier ones: the defaults, a file, the
-// environment, the command line, CONFIG SET. A feature gets its options as the struct that its rows
-// describe (option.h):
+// The server's configuration. In increasing order of precedence, the sources are the defaults, a
+// file, the environment, the command line and CONFIG SET. A feature declares its options as rows
+// that map to the fields of a struct (option.h), and receives the values in that struct:
 //
 //   config->Follow(DefragmenterRows,
 //                  [&](const auto& options) { defragmenter.SetOptions(options); });
@@ -37,14 +37,15 @@ struct SetError {
 };
 
 // Thread-safe, except for the methods that register callbacks; call those before threads start.
-// Reads take a lock, so hot paths should keep their own copy. A `name` parameter must name an
-// existing option, as CONFIG GET shows it.
+// Reads take a lock, so hot paths should keep their own copy of a value. Every `name` parameter
+// must be an existing option's name, spelled as CONFIG GET shows it.
 class Config {
  public:
   using NameValues = std::span<const std::pair<std::string_view, std::string_view>>;
-  // Runs on the thread that calls Set, with the new values in place. Listeners never run
-  // concurrently. An error refuses the change, and its message goes to the client. A listener may
-  // read the configuration but not set it.
+  // A callback for configuration changes. It runs on the thread that calls Set, after the new
+  // values have become visible. Listeners never run concurrently. Returning an error rejects the
+  // change, and sends the error message to the client. A listener may read the configuration but
+  // not set it.
   using Listener = std::function<Status(const Config&)>;
 
   // Sets every option to its default.
@@ -52,9 +53,10 @@ class Config {
   Config(const Config&) = delete;
   Config& operator=(const Config&) = delete;
 
-  // Returns kConfig on error. The message gives the location of an invalid value and the allowed
-  // values, or suggests the closest match for an unknown name. An INI file may set each key only
-  // once. In a redis.conf and on the command line, the last value wins.
+  // Loads the configuration from `file`, the environment and `overrides`. Returns kConfig on error.
+  // For an invalid value, the message gives its location and the allowed values; for an unknown
+  // name, it suggests the closest match. An INI file may set each key only once. In a redis.conf
+  // and on the command line, the last value wins.
   static Result<std::unique_ptr<Config>> Load(const std::string& file,
                                               std::span<const Override> overrides);
   static Result<std::unique_ptr<Config>> Load(const CommandLine& line) {
@@ -65,7 +67,7 @@ class Config {
   static Result<std::unique_ptr<Config>> Parse(std::string_view text, const std::string& path,
                                                std::span<const Override> overrides);
 
-  // Returns a feature's struct with the current values.
+  // Returns a feature's options struct, filled in with the current values.
   template <typename T>
   T Read(RowsOf<T> rows_of) const {
     MutexLock lock(mu_);
@@ -76,10 +78,10 @@ class Config {
   int64_t GetNumber(std::string_view name) const { return At(IndexOf(name)).number; }
   std::vector<std::string> GetWords(std::string_view name) const { return At(IndexOf(name)).words; }
 
-  // Calls `listener` once for each Set that names any of these options.
+  // Registers `listener` to be called once for each Set that includes any of `names`.
   void OnChange(std::initializer_list<std::string_view> names, Listener listener);
-  // Calls `apply` with a feature's struct for each Set that names any of its options. `apply` may
-  // return a Status.
+  // Registers `apply` to be called with a feature's options struct after each Set that includes any
+  // of the feature's options. `apply` may return a Status.
   template <typename T, typename Apply>
   void OnChange(RowsOf<T> rows_of, Apply apply) {
     T defaults{};
@@ -101,29 +103,29 @@ class Config {
   // Returns true if the CONFIG SET in progress names this option. Only listeners may call it.
   bool IsBeingSet(std::string_view name) const;
 
-  // Registers the callbacks for the options that are replicated through the Raft log. `in_force`
-  // returns the cluster's current values by name; Find, List, Set and Rewrite use these, whereas
-  // Read still returns the values from startup or from the last Set. Set calls `change` whenever it
-  // sets a replicated option.
+  // Registers the callbacks for options that are replicated through the Raft log. `in_force`
+  // returns the cluster's current values by name. Find, List, Set and Rewrite use those values,
+  // whereas Read still returns the values from startup or from this node's last Set. Set calls
+  // `change` whenever it sets a replicated option.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
   void BindReplicated(InForce in_force, Listener change) {
     in_force_ = std::move(in_force);
     change_replicated_ = std::move(change);
   }
-  // Ties requirepass to the cluster's default user, whose password may be newer than this node's
-  // option. `in_force` returns true if its argument is that user's password ("" means no password).
-  // Set calls `change` whenever it sets requirepass.
+  // Links requirepass to the cluster's default ACL user, whose password may have changed since the
+  // option was set on this node. `in_force` returns true if its argument is that user's current
+  // password ("" means no password). Set calls `change` whenever it sets requirepass.
   using PasswordInForce = std::function<bool(const std::string& password)>;
   void BindPassword(PasswordInForce in_force, Listener change) {
     password_in_force_ = std::move(in_force);
     change_password_ = std::move(change);
   }
-  // Sets the source of the `user` lines that Rewrite writes.
+  // Registers the callback that supplies the ACL `user` lines for Rewrite.
   using UsersInForce = std::function<std::vector<std::string>()>;
   void SetUsersInForce(UsersInForce users) { users_in_force_ = std::move(users); }
 
-  // Returns the value that CONFIG GET shows, for any spelling of a name, or nullopt for an unknown
-  // name.
+  // Returns an option's value as CONFIG GET shows it, or nullopt if there is no such option.
+  // Accepts any valid spelling of the option's name.
   std::optional<std::string> Find(std::string_view spelling) const;
   // Returns the names and values of all options and aliases, as CONFIG GET shows them.
   std::vector<std::pair<std::string, std::string>> List() const;
@@ -136,9 +138,9 @@ class Config {
   Status Rewrite();
 
   const std::string& file() const { return file_; }  // An absolute path, or empty.
-  // Returns warnings to log about startup options that act differently than in Redis.
+  // Returns the warnings to log at startup, for options that behave differently than in Redis.
   const std::vector<std::string>& warnings() const { return warnings_; }
-  // Returns the origin of a value, for messages: "kiwi.conf:12: [storage] dir = /data".
+  // Describes where an option was set, for use in messages: "kiwi.conf:12: [storage] dir = /data".
   std::string Where(std::string_view name) const;
 
  private:
@@ -151,7 +153,7 @@ class Config {
   static Result<std::unique_ptr<Config>> ReadSources(std::string_view text, const std::string& path,
                                                      std::span<const Override> overrides,
                                                      std::span<const Variable> variables);
-  // Loads the value of a secret option from the file named by its NAME-file option, if that is set.
+  // If the secret option has its companion option NAME-file set, loads the secret from that file.
   Status ReadSecretFile(size_t option);
   Status CheckConflicts() const;
   Status CheckNextStart(std::string_view text) const;
@@ -163,28 +165,31 @@ class Config {
   std::optional<SetError> SetLocked(NameValues pairs) KIWI_REQUIRES(set_mu_);
   std::optional<SetError> ParseAll(NameValues pairs, std::vector<size_t>* touched,
                                    std::vector<Value>* values) const;
-  // Calls the listeners of being_set_ until one refuses, and appends each to `called`.
+  // Calls the listeners for the options in being_set_, and stops at the first that rejects the
+  // change. Appends each listener that it calls to `called`.
   std::optional<SetError> Notify(NameValues pairs, std::vector<const Listener*>* called)
       KIWI_REQUIRES(set_mu_);
   // Applies the parts of a Set that go through the Raft log: the replicated options and
   // requirepass.
   std::optional<SetError> Commit(NameValues pairs) const;
-  // Implements Where. If `option` has its default and `with` is not empty, reports where the option
-  // `with` was set.
+  // Implements Where. If `option` was never set and `with` names another option, reports where that
+  // other option was set instead.
   std::string WhereLocked(size_t option, std::string_view with = {}) const KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;  // Never held while a listener runs.
   std::vector<Value> values_ KIWI_GUARDED_BY(mu_);
-  std::vector<std::string> places_ KIWI_GUARDED_BY(mu_);  // See Loader::places.
-  std::string origin_ KIWI_GUARDED_BY(mu_);               // The file, or kCommandLine.
-  Mutex set_mu_;                                          // Serializes Set and Rewrite.
-  std::vector<size_t> being_set_;                         // Used by the thread that holds set_mu_.
+  // Where each option was last set; see Loader::places.
+  std::vector<std::string> places_ KIWI_GUARDED_BY(mu_);
+  std::string origin_ KIWI_GUARDED_BY(mu_);  // The file's path, or kCommandLine.
+  Mutex set_mu_;                             // Serializes Set and Rewrite.
+  // The options of the Set in progress. Used only by the thread that holds set_mu_.
+  std::vector<size_t> being_set_;
   std::vector<Subscription> subscriptions_ KIWI_GUARDED_BY(set_mu_);
   std::string file_;
   std::string working_directory_;  // See Loader::WorkingDirectory.
   std::vector<std::string> warnings_;
-  std::vector<Override> overrides_;  // The command line, which also applies after a restart.
-  std::vector<Variable> variables_;  // The environment, which also applies after a restart.
+  std::vector<Override> overrides_;  // The command-line options; a restart applies them again.
+  std::vector<Variable> variables_;  // The environment variables; a restart applies them again.
   std::vector<size_t> external_;     // Options that came from the environment or a secret file.
   PasswordInForce password_in_force_ = [](const std::string&) { return true; };
   Listener change_password_ = [](const Config&) { return Status(); };

@@ -59,13 +59,13 @@ struct ParseState {
   std::vector<IniEntry> entries;
 };
 
-// Acts as fgets for inih, and counts the lines.
+// The fgets-style reader callback for inih. It also counts the lines.
 char* NextLine(char* out, int size, void* stream) {
   auto* state = static_cast<ParseState*>(stream);
   if (state->rest.empty()) return nullptr;
   const size_t newline = state->rest.find('\n');
   const size_t length = newline == std::string_view::npos ? state->rest.size() : newline + 1;
-  // Newer versions of inih reject a line that fills their buffer, so one byte stays free.
+  // Leave one byte free, because newer versions of inih reject a line that fills the whole buffer.
   const size_t fits = std::min(length, static_cast<size_t>(size) - 2);
   std::memcpy(out, state->rest.data(), fits);
   out[fits] = '\0';
@@ -136,8 +136,8 @@ std::string_view IniComment(std::string_view line, std::string_view key) {
     if (i == 0 || !IsSpace(line[i - 1]) || (line[i] != ';' && line[i] != '#')) continue;
     const size_t end = line.find_last_not_of(" \t", i - 1) + 1;
     const bool begins_word = line[i] == '#' && i + 1 < line.size() && !IsSpace(line[i + 1]);
-    // "#word" is not a comment at the start of a value, where it may be a password, or in a `user`
-    // line, where it is a password hash.
+    // "#word" does not start a comment in two cases: at the start of a value, where it may be a
+    // password, and in a `user` line, where it is a password hash.
     const bool first = end > 0 && line.find_first_of("=:") == end - 1;
     if (!begins_word || !(first || AsciiLower(key) == "user")) return line.substr(end);
   }

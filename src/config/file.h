@@ -32,8 +32,8 @@ struct Directive {
 
 // Returns the whole file. Returns kConfig if it cannot be read or exceeds kMaxFileBytes.
 Result<std::string> ReadConfigFile(const std::string& path);
-// Returns kConfig for a pipe, a socket or a terminal, which a server could not read again when it
-// restarts itself.
+// Returns kConfig if `path` is a pipe, a socket or a terminal, because the server could not read it
+// a second time when it restarts itself.
 Status CheckRereadable(const std::string& path);
 
 // Returns true for the redis.conf format and false for INI, judging by the first line that is not a
@@ -44,8 +44,8 @@ bool IsRedisConf(std::string_view text);
 Result<std::vector<Directive>> ParseRedisConf(std::string_view text);
 Result<std::vector<IniEntry>> ParseIni(std::string_view text);
 
-// Returns the comment at the end of an INI line with this key, including the blanks before it. May
-// be empty.
+// Returns the trailing comment of an INI line, including the blanks before it, or an empty string
+// if there is none. `key` is the key that the line sets.
 std::string_view IniComment(std::string_view line, std::string_view key);
 
 }  // namespace kiwi::config

@@ -60,7 +60,7 @@ std::string WhyUnknown(const std::string& name) {
 
 std::string WhyWrong(const OptionSpec& row, const Status& status) {
   const std::string rule = "must be " + DescribeAllowed(row);
-  // Redis's messages of the form "argument must be ..." would only repeat the rule.
+  // Drop a Redis-style "argument must be ..." message, because it would only repeat `rule`.
   if (row.type != OptionType::kString && status.message().starts_with("argument")) return rule;
   return fmt::format("{}; {}", status.message(), rule);
 }
@@ -80,13 +80,13 @@ std::string FirstWord(const std::string& line) {
   return SplitArgs(line, &words) && !words.empty() ? words.front() : line;
 }
 
-// Returns the paths in alphabetical order. A pattern may match nothing, but a plain path must
-// exist.
+// Expands a glob pattern into paths, in alphabetical order. A pattern with wildcards may match
+// nothing, but a plain path must exist.
 Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   if (pattern.find_first_of("*?[") == std::string::npos) return std::vector<std::string>{pattern};
   glob_t found{};
-  // Only a missing folder is skipped. An unreadable one is an error, because a file in it may set a
-  // password.
+  // Skip a folder only if it does not exist. An unreadable folder is an error, because one of its
+  // files might set a password.
   const auto is_fatal = [](const char*, int error) {
     return error == ENOENT || error == ENOTDIR ? 0 : 1;
   };
@@ -114,7 +114,8 @@ bool IsServiceDetail(std::string_view name) {
          name.find("_PORT_") != std::string_view::npos;
 }
 
-// Returns the non-empty KIWI_ variables, except for those that match IsServiceLink.
+// Returns the non-empty environment variables that start with KIWI_, except for Kubernetes service
+// addresses (IsServiceLink).
 std::map<std::string, std::string> PrefixedVariables() {
   std::map<std::string, std::string> found;
   for (char** next = environ; *next != nullptr; ++next) {
@@ -128,16 +129,16 @@ std::map<std::string, std::string> PrefixedVariables() {
   return found;
 }
 
-// Returns the option that an unknown KIWI_ variable is probably meant to set, if any. It must be a
-// close match, because other programs use the prefix too.
+// Returns the option that an unknown KIWI_ variable was probably meant to set, if any. Only a close
+// match counts, because other programs use the KIWI_ prefix too.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
   if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
   std::ranges::replace(words, '_', '-');
-  // Recognize a name such as KIWI_NETWORK_PORT. A flag may add the section to a Redis option's
-  // name, but a variable may not.
+  // Recognize the mistake of including the section, as in KIWI_NETWORK_PORT for KIWI_PORT. A
+  // command-line flag may prefix a Redis option with its section, but a variable may not.
   if (const size_t dash = words.find('-'); dash != std::string::npos) {
     if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
   }
@@ -150,8 +151,8 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
 Environment ReadEnvironment() {
   Environment environment;
   std::map<std::string, std::string> unclaimed = PrefixedVariables();
-  // If two options map to one variable, the first gets it, so log.format wins over Valkey's
-  // log-format.
+  // If two options have the same variable name, the variable sets the first of them. For example,
+  // log.format wins over Valkey's log-format.
   for (size_t option = 0; option < Options().size() && !unclaimed.empty(); ++option) {
     const auto found = unclaimed.extract(VariableName(option));
     if (found.empty()) continue;
@@ -205,8 +206,8 @@ Status Loader::ReadIni(std::string_view text, const std::string& path) {
     seen[*option] = true;
     auto value = ParseValueText(row, entry.value, /*verbatim=*/false, values_[*option]);
     if (!value.ok()) {
-      // Also hide multi-line values: a secret on a line that was indented by mistake joins the
-      // value above it.
+      // Hide multi-line values as well as secrets. If a line with a secret is indented by mistake,
+      // it becomes part of the value above it.
       const bool hidden = row.Has(kSecret) || entry.last_line != entry.line;
       return Refusal(fmt::format("{}: [{}] {} = {}: {}", where, entry.section, entry.key,
                                  hidden ? kHidden : entry.value, WhyWrong(row, value.status())));
@@ -322,9 +323,9 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
   places_[option] = std::move(place);
 }
 
-// `source` has just added the last line of `users`. Returns `users` without the lines from other
-// sources that define the same user. Such duplicates occur because CONFIG REWRITE copies the users
-// from all sources into the main file.
+// Removes earlier definitions of an ACL user. `source` has just added the last line of `users`; the
+// result omits any lines from other sources that define the same user. Such duplicates occur
+// because CONFIG REWRITE copies the users from all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());
   user_sources_.push_back(source);

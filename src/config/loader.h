@@ -1,5 +1,5 @@
-// Collects the values with which a server starts, from the defaults, the files, the environment and
-// the command line.
+// Collects a server's startup configuration from the defaults, the files, the environment and the
+// command line.
 #pragma once
 
 #include <span>
@@ -14,7 +14,7 @@
 
 namespace kiwi::config {
 
-// Messages show this in place of a secret.
+// The text that replaces a secret in messages.
 inline constexpr std::string_view kHidden = "…";
 // The location that error messages show for an option that was set by a flag.
 inline constexpr std::string_view kCommandLine = "command line";
@@ -29,15 +29,16 @@ struct Environment {
   std::vector<std::string> warnings;  // Log lines about variables that look misspelled.
 };
 
-// Reads the environment of this process, and hides its secrets from the process list. Skips empty
-// variables, and those that Kubernetes adds for services. Call it before threads start.
+// Reads this process's environment variables, and hides the secret ones from the process list.
+// Skips empty variables, and those that Kubernetes adds for services. Call it before any threads
+// start.
 Environment ReadEnvironment();
 
 // Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
 std::string ResolvePath(const std::string& folder, const std::string& path);
 
-// Not thread-safe. Errors have the code kConfig, and give the location, the option and the allowed
-// values.
+// Accumulates option values from each source in turn. Not thread-safe. Errors have the code
+// kConfig, and their messages give the location, the option and the allowed values.
 class Loader {
  public:
   Loader();
@@ -45,17 +46,18 @@ class Loader {
   // Reads the text of a file, and the files that it includes. `path` is for messages.
   Status ReadText(std::string_view text, const std::string& path);
   Status ReadOverrides(std::span<const Override> overrides);
-  // Call this after the other Read methods. Variables do not override flags, but they do add lines
-  // to repeatable options.
+  // Applies environment variables. Call this after the other Read methods. A variable does not
+  // override a command-line flag, but it does add a line to a repeatable option.
   Status ReadVariables(std::span<const Variable> variables);
 
   // Returns the values, indexed like Options(). If a redis.conf was read, kPath options are
-  // resolved relative to `dir`, because Redis makes that its working directory.
+  // resolved relative to the `dir` option, because Redis uses `dir` as its working directory.
   std::vector<Value> Values() const;
   // Returns the folder against which relative kPath options are resolved, or an empty string for
   // the process's working directory.
   std::string WorkingDirectory() const;
-  // Returns where each option was set last, or an empty string if it has its default.
+  // Returns, for each option, the location where it was last set, or an empty string if it was
+  // never set.
   const std::vector<std::string>& places() const { return places_; }
   // Returns the options that were set by environment variables.
   const std::vector<size_t>& from_environment() const { return from_environment_; }

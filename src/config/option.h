@@ -35,7 +35,7 @@ enum class OptionType : uint8_t {
   kEvents,          // letters of kEventClasses
   kPercentiles,     // numbers from 0 to 100
   kSavePoints,      // pairs of seconds and changes
-  kLines,           // text; each repetition of the option adds a line
+  kLines,           // text; the option is repeatable, and each occurrence adds a line
   kOutputLimits,    // class, hard limit, soft limit and soft seconds, repeated for each class
 };
 
@@ -43,14 +43,16 @@ enum OptionFlag : uint16_t {
   kMutable = 1,  // CONFIG SET may change the option.
   kRedis = 2,    // Redis has the option, so its name is shown without the section.
   kBasic = 4,    // Most operators need the option, so the reference shows it first.
-  // Messages, the process list, SLOWLOG and CONFIG GET hide the value. The table adds an option
-  // NAME-file, which reads it from a file.
+  // The value is hidden in messages, the process list, SLOWLOG and CONFIG GET. The option
+  // automatically gets a companion, NAME-file, which reads the secret from a file.
   kSecret = 8,
-  kShown = 16,        // CONFIG GET shows this secret, because Redis does.
-  kPath = 32,         // In a redis.conf, a relative path is resolved against `dir`.
-  kReread = 64,       // Each restart reads the named file again, so it must not be a pipe.
-  kNoEffect = 128,    // A Redis option that is validated and stored, but otherwise ignored.
-  kRestricted = 256,  // Kiwi allows fewer values than Redis; the error quotes the help.
+  kShown = 16,      // CONFIG GET shows this secret, because Redis does.
+  kPath = 32,       // In a redis.conf, a relative path is resolved against `dir`.
+  kReread = 64,     // Each restart reads the named file again, so it must not be a pipe.
+  kNoEffect = 128,  // A Redis option that is validated and stored, but otherwise ignored.
+  // Kiwi allows fewer values than Redis. The error message for any other value quotes the option's
+  // help text.
+  kRestricted = 256,
 };
 
 inline constexpr int64_t kUnbounded = std::numeric_limits<int64_t>::max();
@@ -63,8 +65,8 @@ inline constexpr int64_t kMiB = 1024 * kKiB;
 // that are also used without a Config.
 inline constexpr std::string_view kFromField = "<field>";
 
-// The classes of notify-keyspace-events, in the order in which Redis shows them. A stands for the
-// first ten.
+// The event class letters of notify-keyspace-events, in the order in which Redis shows them. The
+// letter 'A' is shorthand for the first ten.
 inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 
 // The client-output-buffer-limit of one class of clients. 0 means no limit.
@@ -88,9 +90,9 @@ struct Value {
   OutputLimits limits = {};             // For kOutputLimits.
 };
 
-// Points to the variable that an option sets. A number, a bool or an enum is assigned
-// Value::number, so an enum option must list its choices in the order of the enum's constants. An
-// option without a field is read by name, with Config::GetText and the like.
+// Points to the variable that an option sets. A numeric, bool or enum variable receives
+// Value::number, so an enum option must list its choices in the same order as the enum's constants.
+// An option that has no Field must be read by name, for example with Config::GetText.
 struct Field {
   constexpr Field() = default;
   template <typename T>
@@ -124,7 +126,8 @@ struct Field {
   void (*load)(const void*, Value*) = nullptr;
 };
 
-// Returns a field that is set by kConvert(value, variable). Its row cannot use kFromField.
+// Returns a Field that sets `variable` by calling kConvert(value, variable). A row with such a
+// field cannot use kFromField.
 template <auto kConvert, typename T>
 Field Via(T* variable) {
   Field field;
@@ -145,9 +148,10 @@ struct OptionSpec {
   int64_t max = kUnbounded;
   std::string_view choices = {};                 // Separated by '|'.
   std::string_view (*more_choices)() = nullptr;  // Choices that depend on the build.
-  std::string_view alias = {};                   // An older name, with its section if that differs.
-  std::string_view doc = {};                     // Help that includes units and special values.
-  std::string_view bound = {};                   // See AtMost and Below.
+  // An older name. Includes its section if that differs from the current one.
+  std::string_view alias = {};
+  std::string_view doc = {};    // Help text, including units and special values.
+  std::string_view bound = {};  // The option that gives the upper bound; see AtMost and Below.
   bool strict_bound = false;
 
   constexpr bool Has(OptionFlag flag) const { return (flags & flag) != 0; }
@@ -169,12 +173,16 @@ struct OptionSpec {
 
 using Rows = std::vector<OptionSpec>;
 
-// Describes values that are valid alone, but not together. Options are given by their shown names.
+// Describes option values that are valid individually, but not in combination. Options are
+// identified by the names that CONFIG GET shows.
 struct Conflict {
   std::string_view option;  // The option to change.
   std::string reason;
-  std::string allowed = {};    // Completes "use ...". Empty if `reason` already says what to do.
-  std::string_view with = {};  // The other option, whose location is shown if `option` is unset.
+  // The values to suggest, worded to follow "use" in the error message. Empty if `reason` already
+  // says what to do.
+  std::string allowed = {};
+  // The other option in the conflict. Its location is reported if `option` was never set.
+  std::string_view with = {};
 };
 
 // The functions below build rows. `name` has the form "section.name".

@@ -1,6 +1,6 @@
 // The options of Redis (up to 8.8) and Valkey (up to 9.1) that Kiwi does not implement. Their
-// values are validated and stored, because existing files and tools set them. Only tuning options
-// are ignored: a value that asks for behaviour which Kiwi lacks is refused.
+// values are validated and stored, because existing configuration files and tools set them. Kiwi
+// ignores the tuning options, but refuses any value that asks for behaviour that it lacks.
 // tests/unit/config/redis_options_test.cc checks this list against the options of both servers.
 #include "config/table.h"
 
@@ -76,8 +76,8 @@ constexpr OptionSpec kUnimplemented[] = {
     Enum("compat.syslog-enabled", {}, "no", "no", kRestricted,
          "Use logfile, or let systemd or the container runtime collect the standard error."),
 
-    // These options choose how safe or strict Redis is. Kiwi's behaviour is fixed, and each help
-    // text describes it.
+    // In Redis, these options control safety or strictness. In Kiwi the behaviour is fixed, as each
+    // option's help text describes.
     Bytes("compat.aof-load-corrupt-tail-max-size", {}, "0", 0, kUnbounded, kMutable, kNoAof),
     Bool("compat.aof-load-truncated", {}, "yes", kMutable, kNoAof),
     Enum("compat.appendfsync", {}, "everysec", "everysec|always|no", kMutable,

@@ -20,8 +20,9 @@ std::vector<std::string> Lines(std::string_view text) {
   return lines;
 }
 
-// A rewrite leaves rename-command alone. It never changes at run time, and if a rename were both in
-// the file and on the command line, the next start would fail.
+// Returns false for rename-command, which CONFIG REWRITE leaves alone. That option never changes at
+// run time, and if a rename appeared both in the file and on the command line, the next start would
+// fail.
 bool IsRewritten(size_t option) { return option != IndexOf("rename-command"); }
 
 // The longest INI line to write. A longer list continues on indented lines.
@@ -108,7 +109,7 @@ Result<std::vector<size_t>> FindDifferences(std::string_view text, std::span<con
   return options;
 }
 
-// Returns an error unless `text` loads as `values`.
+// Returns an error unless loading `text` reproduces `values`.
 Status CheckReadsBack(std::string_view text, std::span<const Value> values) {
   if (text.size() > kMaxFileBytes) {
     return {StatusCode::kConfig,
@@ -132,8 +133,8 @@ std::vector<std::string> SpellDirectives(const OptionSpec& row, const Value& val
 }
 
 enum class Placement : uint8_t {
-  kInPlace,  // An option replaces the last of its lines, if it has any.
-  kAtEnd,    // An option moves to the end, where it overrides the included files.
+  kInPlace,  // Write an option over its last existing line, if it has one.
+  kAtEnd,    // Move an option to the end, where it overrides the included files.
 };
 
 // Rewrites a text in the redis.conf format.
@@ -190,7 +191,8 @@ Result<std::string> RewriteIni(std::string_view text, std::span<const Value> val
     const bool again = present[*option];
     present[*option] = true;
     const OptionSpec& row = Options()[*option];
-    if (row.type == OptionType::kLines) {  // All lines go where the first one was.
+    // Write all of the option's lines at the position of its first existing line.
+    if (row.type == OptionType::kLines) {
       if (lines_written[*option].text == values[*option].text) continue;
       const auto all = Spell(entry.key, row, values[*option], "");
       edits.replaced[entry.line] = again ? std::vector<std::string>() : all;

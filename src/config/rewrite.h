@@ -12,10 +12,10 @@
 namespace kiwi::config {
 
 // Returns `text` updated to match `values`, which has an element for each of Options(). Lines whose
-// value has not changed are kept as they are. An option that is missing from the text and differs
-// from its default is added at the end of its section, or at the end of a redis.conf. Included
-// files are read but never changed. Returns kConfig if `text` is invalid, or if the result would
-// not load as `values`.
+// value has not changed are kept as they are. If an option has a non-default value but is missing
+// from the text, it is added at the end of its INI section, or at the end of a redis.conf. Included
+// files are read but never changed. Returns kConfig if `text` is invalid, or if loading the result
+// would not reproduce `values`.
 Result<std::string> RewriteText(std::string_view text, std::span<const Value> values);
 
 }  // namespace kiwi::config

@@ -163,7 +163,7 @@ Result<Value> ParsePercentiles(std::span<const std::string> words) {
 
 Result<Value> ParseSavePoints(std::span<const std::string> words) {
   Value value;
-  // A lone "" means none, as in Redis.
+  // As in Redis, a single "" means no save points.
   if (words.size() == 1 && words[0].empty()) words = {};
   bool fits = words.size() % 2 == 0;
   for (size_t i = 0; fits && i < words.size(); ++i) {
@@ -237,7 +237,8 @@ Value AddLine(const Value& current, std::string line) {
   return LinesValue(std::move(lines));
 }
 
-// Files and the command line may say true and false where an option takes yes and no.
+// Translates "true" and "false" to "yes" and "no" for options that take those words. Files and the
+// command line accept both spellings.
 std::string WithYesOrNo(const OptionSpec& row, const std::string& word) {
   const std::string lower = AsciiLower(word);
   if (lower != "true" && lower != "false") return word;
@@ -310,7 +311,8 @@ Result<Value> ParseValue(const OptionSpec& row, std::span<const std::string> wor
   return Bad(fmt::format("unsupported value. {}", row.doc.substr(0, row.doc.size() - 1)));
 }
 
-// Returns the initializer of the row's field, as an operator would write it.
+// Returns the initial value of the row's field, formatted as it would appear in a configuration
+// file.
 std::string DefaultFromField(const OptionSpec& row) {
   Value value;
   row.field.load(row.field.place, &value);
@@ -343,7 +345,8 @@ size_t Distance(std::string_view a, std::string_view b) {
   return row[b.size()];
 }
 
-// Finds the most similar of the offered names, among those close enough to be a typo.
+// Finds the candidate name that is most similar to `wanted`, considering only names that are close
+// enough for the difference to be a typo.
 class Nearest {
  public:
   explicit Nearest(std::string_view wanted)

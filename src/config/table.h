@@ -20,7 +20,7 @@
 
 namespace kiwi::config {
 
-// A function that returns the rows for the fields of a struct.
+// A function that returns the option rows for the fields of an options struct T.
 template <typename T>
 using RowsOf = Rows (*)(T&);
 
@@ -43,8 +43,8 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
-// The options of Kiwi's features. This folder may not include the features' headers, so the program
-// supplies the options at startup (server/tables.h).
+// The options of Kiwi's features. Code in src/config is not allowed to include the features'
+// headers, so the program supplies their options at startup (server/tables.h).
 struct FeatureOptions {
   void (*add_rows)(TableBuilder* table) = nullptr;
   // Checks the rules that span several options, and returns the first violation.
@@ -59,7 +59,8 @@ Rows UnimplementedRedisOptions();
 std::span<const OptionSpec> Options();
 std::span<const Value> DefaultValues();
 
-// Returns the index of an option that must exist, given its shown or its full name.
+// Returns the index of an option, given its full name or the name that CONFIG GET shows. The option
+// must exist.
 size_t IndexOf(std::string_view name);
 // Returns the index of the option with this name or alias, ignoring case, or nullopt if there is
 // none.
@@ -77,9 +78,11 @@ std::string NearestSection(std::string_view section);
 std::string DescribeAllowed(const OptionSpec& row);
 // Returns true if more than one word may follow the option's name.
 bool TakesSeveralWords(const OptionSpec& row);
-// Returns true if the next row of the table is NAME-file, which reads this secret from a file.
+// Returns true if this is a secret option with a companion, NAME-file, which reads the secret from
+// a file. The companion is the next row in the table.
 bool HasFileOption(const OptionSpec& row);
-// Returns the name of the environment variable: KIWI_PORT, KIWI_RAFT_SECRET, KIWI_REQUIREPASS_FILE.
+// Returns the name of the environment variable that sets the option, such as KIWI_PORT,
+// KIWI_RAFT_SECRET or KIWI_REQUIREPASS_FILE.
 std::string VariableName(size_t option);
 
 // Assigns the values to the fields that `rows` point to. Here and below, `values` has an element
@@ -98,25 +101,26 @@ std::optional<Conflict> FindConflict(std::span<const Value> values);
 // `current` supplies whatever the input leaves out: the earlier lines of a kLines option, and the
 // output limits of the other client classes.
 
-// If `verbatim` is set, a single value is taken literally, as in CONFIG SET. Otherwise quotes are
-// interpreted, as in a file.
+// Parses an option's value from `text`. If `verbatim` is true, a single value is taken literally,
+// as in CONFIG SET. Otherwise quotes are interpreted, as in a file.
 Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current);
-// Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false
-// mean yes and no.
+// Parses the command-line arguments that follow --name. One argument may hold several words
+// (`--bind "a b"`), and "true" and "false" are accepted for "yes" and "no".
 Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string> words,
                              const Value& current);
-// Returns the option's Value whose `number` field equals `number`, or an error if the option does
-// not allow it.
+// Converts `number` to a Value for this option (see Value::number). Returns an error if the option
+// does not allow that number.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
 // Parses a secret from a file or an environment variable. Quotes have no special meaning. Trailing
 // line breaks are removed from a single value, and a list is split at white space. Errors never
 // quote `text`.
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
-// Returns the value of a kLines option.
+// Builds the Value of a kLines option from its lines.
 Value LinesValue(std::vector<std::string> lines);
-// Returns the words of a value, quoted as a file needs them. An empty value has none.
+// Returns the words of a value, quoted as needed for a configuration file. An empty value yields no
+// words.
 std::vector<std::string> FileWords(const OptionSpec& row, const Value& value);
 
 }  // namespace kiwi::config

@@ -23,7 +23,8 @@
 namespace kiwi::ctl {
 namespace {
 
-// Each attempt costs the leader a checkpoint, so the pause doubles after each failed backup.
+// The pause before retrying a failed backup. It doubles after each failure, because every attempt
+// makes the leader write a checkpoint.
 constexpr int64_t kBackupPauseMinMs = 1000;
 constexpr int64_t kBackupPauseMaxMs = 600'000;
 constexpr int64_t kOncePollMs = 20;
@@ -41,18 +42,18 @@ class ArchiveSource {
   ArchiveSource(const ClusterClientOptions& options, Clock* clock)
       : given_(options), known_(options), clock_(clock) {}
 
-  // Returns the client options, extended by the addresses of all members that the last leader has
-  // listed.
+  // Returns the client options, extended with the member addresses reported by the most recent
+  // leader.
   const ClusterClientOptions& cluster() const { return known_; }
   bool connected() const { return leader_ != nullptr; }
   void Disconnect() { leader_.reset(); }
   // Finds the leader, and returns its RAFT.STATUS.
   Result<Value> Connect();
 
-  // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has
-  // the entries. Requires connected(), and disconnects after an error or a change of leader.
-  // Returns kMismatch if the archive is not from the cluster's log history, and kInvalidArgument if
-  // the cluster refuses the command.
+  // Returns the reply to RAFT.ARCHIVE FETCH. The reply says "compacted" only if no reachable member
+  // still has the entries. Requires connected(), and disconnects after an error or a leader change.
+  // Returns kMismatch if the archive's log history differs from the cluster's, and kInvalidArgument
+  // if the cluster refuses the command.
   Result<Value> Fetch(uint64_t generation, uint64_t index);
 
  private:
@@ -85,8 +86,8 @@ Result<Value> ArchiveSource::Connect() {
   }
   leader_ = std::move(leader);
   known_ = given_;
-  // Ignore the address that a single node announces: from this machine it may lead to another
-  // server.
+  // In a single-node cluster, ignore the address that the node announces, because from this machine
+  // that address may lead to a different server.
   if (status["members"].items.size() > 1) AddMemberAddresses(status, &known_.nodes);
   return status;
 }
@@ -97,8 +98,8 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   Result<Value> reply = AskArchiveSource(*leader_, command);
   if (!reply.ok() || (*reply)["leads"].number() == 0) leader_.reset();
   if (!reply.ok() || (*reply)["compacted"].number() == 0) return reply;
-  // The leader no longer has the entries, but another member may: the leader may have caught up by
-  // a snapshot, or have compacted its log earlier.
+  // The leader no longer has the entries, so try the other members. One of them may still have the
+  // entries if the leader caught up from a snapshot or compacted its log sooner.
   for (const Address& node : known_.nodes) {
     const auto member = Client::Connect(node, known_.connect, kMemberConnectMs);
     if (!member.ok()) continue;
@@ -109,10 +110,10 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   return reply;
 }
 
-// Tells all members the last index that the archive has. Each member keeps the later entries, in
-// case it becomes the leader, and exports the lag. A separate thread sends the marks, so that a
-// dead member does not delay the archiver. The destructor makes one last attempt to send the newest
-// mark. Thread-safe.
+// Sends every member a "mark": the last log index that the archive has. Each member keeps the
+// entries after the mark in case it becomes the leader, and exports the archive lag as a metric. A
+// separate thread sends the marks, so that a dead member does not delay the archiver. The
+// destructor makes one last attempt to send the newest mark. Thread-safe.
 class ArchiveMarker {
  public:
   struct Mark {
@@ -126,7 +127,7 @@ class ArchiveMarker {
       : connect_(std::move(connect)), clock_(clock) {}
 
   Status Start();
-  // Makes the thread send this mark, in place of any earlier one. It never waits for a member.
+  // Hands `mark` to the sender thread, replacing any earlier mark. Never waits for a member.
   void Set(Mark mark) KIWI_EXCLUDES(mu_);
 
  private:
@@ -141,15 +142,15 @@ class ArchiveMarker {
 
   const client::ConnectOptions connect_;
   Clock* const clock_;
-  std::map<std::string, Link> links_;  // By address. Used only by the thread.
+  std::map<std::string, Link> links_;  // Keyed by address. Used only by the sender thread.
 
   Mutex mu_;
   Mark mark_ KIWI_GUARDED_BY(mu_);  // `nodes` is empty if no mark is pending.
-  ServiceThread thread_;            // Comes last, because it uses the other fields.
+  ServiceThread thread_;            // Declared last, because the thread uses the other fields.
 };
 
 constexpr int64_t kMarkTimeoutMs = 2000;
-// A restart makes a member forget the mark, so an unchanged mark is repeated at this interval.
+// An unchanged mark is resent at this interval, because a member forgets the mark when it restarts.
 constexpr int64_t kMarkRepeatNs = 10'000'000'000;
 
 Status ArchiveMarker::Start() {
@@ -178,8 +179,8 @@ void ArchiveMarker::Run() {
   }
 }
 
-// Sends the mark to one member. Failures are ignored, because the member's growing archive lag
-// reveals them.
+// Sends the mark to one member. Failures are ignored here; they show up as a growing archive lag on
+// that member.
 void ArchiveMarker::Send(const Address& node, const Mark& mark) {
   Link& link = links_[node.ToString()];
   const int64_t now_ns = clock_->MonotonicNs();
@@ -213,9 +214,9 @@ Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64
   return backup;
 }
 
-// Returns the time from which the archive must stay restorable. It walks back through the backups
-// until their intervals add up to the retention. Each interval is capped, so that a jump of the
-// clock cannot expire good backups.
+// Returns the earliest time to which the archive must remain restorable. Walks back through the
+// backups until the intervals between them add up to the retention period. Each interval is capped,
+// so that a clock jump cannot expire good backups.
 int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const ArchiverOptions& options,
                         int64_t now_ms) {
   int64_t left_ms = options.retain_s * 1000;
@@ -249,8 +250,8 @@ class Archiver {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
-      // Do not finish before stamp_ has arrived from the leader, because BackupDue needs it to
-      // decide.
+      // Do not finish until stamp_ has arrived from the leader. Without it, BackupDue cannot tell
+      // whether a backup is needed.
       if (options_.once && source_.connected() && !stamp_.empty() &&
           manifest_.last_index >= once_goal_ && !backup_.valid()) {
         Print(fmt::format("archived index={}\n", manifest_.last_index),
@@ -290,7 +291,9 @@ class Archiver {
                    {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
       }
       writer_.ContinueAt(committed);
-      return Poll();  // Fetch first, or a backup could compact the log past the next entries.
+      // Fetch again before starting a backup, which could compact away the entries that we need
+      // next.
+      return Poll();
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));
@@ -311,8 +314,8 @@ class Archiver {
       KIWI_RETURN_IF_ERROR(writer_.Follow(group));
       stamp_.clear();
       retry_ns_ = 0;
-      // Start one entry early: the stored entry lets later fetches verify that the log history is
-      // unchanged.
+      // Start one entry early. Later fetches use that stored entry to verify that the cluster's log
+      // history has not changed.
       writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
     PrintEvent(
@@ -323,8 +326,8 @@ class Archiver {
     return {};
   }
 
-  // Returns false to retry later, or the error if it is permanent. A refused command counts as
-  // permanent only before the first successful fetch.
+  // Returns `error` if it is permanent, and otherwise false, meaning that the caller should retry
+  // later. A refused command counts as permanent only before the first successful fetch.
   Result<bool> RetryOrFail(const Status& error) {
     const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
     if (options_.once || refused || error.code() == StatusCode::kMismatch) return error;
@@ -338,8 +341,8 @@ class Archiver {
     if (backup_.valid() || stamp_.empty() || clock_->MonotonicNs() < retry_ns_) return false;
     if (!manifest_.Restorable()) return true;
     if (options_.once && took_backup_) return false;
-    // The stamp changes with an upgrade or a key rotation. Take a new backup then, so that a
-    // restore needs neither the old build nor the old key.
+    // The stamp changes after an upgrade or a key rotation. In that case take a new backup, so that
+    // a restore needs neither the old build nor the old encryption key.
     const backup::Backup& last = manifest_.backups.back();
     return last.stamp != stamp_ ||
            std::abs(clock_->WallMs() - last.unix_ms) >= options_.backup_every_s * 1000;
@@ -387,8 +390,8 @@ class Archiver {
   ArchiveMarker marker_;
 
   bool accepted_ = false;   // The cluster has answered a fetch for this archive.
-  uint64_t once_goal_ = 0;  // The leader's last index when the source connected.
-  std::string stamp_;       // The leader's build, feature level and key.
+  uint64_t once_goal_ = 0;  // The leader's last index at connection time; the target for `once`.
+  std::string stamp_;       // Identifies the leader's build, feature level and encryption key.
   std::string last_error_;
 
   std::future<Result<backup::Backup>> backup_;

@@ -1,5 +1,5 @@
-// `kiwi-ctl archive` keeps the backups and committed entries of a cluster in a directory
-// (docs/guides/restore.md).
+// `kiwi-ctl archive` continuously saves a cluster's backups and committed log entries to a
+// directory (docs/guides/restore.md).
 #pragma once
 
 #include <cstdint>
@@ -14,7 +14,7 @@ namespace kiwi::ctl {
 struct ArchiverOptions {
   ClusterClientOptions cluster;
   std::string dir;
-  // Only for verifying that encrypted backups load.
+  // The encryption keys, used only to verify that encrypted backups can be loaded.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   int64_t poll_ms = 1000;
   int64_t backup_every_s = 86'400;

@@ -1,7 +1,7 @@
-// Shards write their checkpoints at slightly different moments, so a slot that moved in between
-// could be missing from every file. To prevent that, all migrations are held until each shard has
-// its checkpoint. The hold is only a lease, so the result is verified as well: the files together
-// must have the newest copy of every slot.
+// Shards write their checkpoints at slightly different moments, so a slot that moved between shards
+// in that time could be missing from every file. To prevent this, slot handovers are put on hold
+// until every shard has written its checkpoint. The hold is a lease that can lapse, so the result
+// is verified as well: the files together must contain the newest copy of every slot.
 #include "ctl/backup.h"
 
 #include <spdlog/fmt/fmt.h>
@@ -46,12 +46,13 @@ Status Incomplete(const Status& why) {
           "the backup is incomplete, and no file was saved: " + std::string(why.message())};
 }
 
-// Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error
-// rejects the file.
+// A callback that decides whether to accept a backup file; returning an error rejects it. Receives
+// the result of VerifyBackup and the node's shard number (0 if unsharded).
 using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
-// Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece, and
-// the others are fetched from `client`, which may be null if `reply` is an error.
+// Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece of
+// the backup, and the remaining pieces are fetched from `client`. `client` may be null if `reply`
+// is an error.
 Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
                                   const BackupKeys& keys, const BackupCheck& check) {
   uint64_t bytes = 0;
@@ -127,8 +128,8 @@ Result<shards::ShardState> DumpShard(const ClusterClientOptions& options,
   return std::move(dump->state);
 }
 
-// Returns `after` with only the slots that the shard also owned in `before`, at the same epoch. Any
-// checkpoint taken between the two states contains these slots.
+// Returns `after`, reduced to the slots that the shard also owned in `before` with the same epoch.
+// Any checkpoint taken between the two states must contain these slots.
 shards::ShardState HeldThroughout(const shards::ShardState& before, shards::ShardState after) {
   shards::SlotSet unchanged;
   for (const shards::SlotMap::Run& run : after.directory.slots.runs()) {
@@ -143,8 +144,8 @@ shards::ShardState HeldThroughout(const shards::ShardState& before, shards::Shar
   return after;
 }
 
-// Fetches one shard's backup into `path`. Calls `on_begun` once later migrations cannot affect the
-// result.
+// Fetches one shard's backup into `path`. Calls `on_begun` as soon as slot migrations can no longer
+// affect the backup's contents.
 Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_id,
                                const ClusterClientOptions& options, const std::string& path,
                                const BackupKeys& keys, Clock* clock, FunctionRef<void()> on_begun) {
@@ -187,18 +188,18 @@ bool HasAllShards(const std::vector<shards::ShardState>& states) {
   });
 }
 
-// Stops slots from changing owners, with SHARD HOLD. Migrations keep copying meanwhile. One thread
-// per shard renews the hold at its leader. The hold expires within seconds if this process dies,
-// and lapses briefly after an election.
+// Uses SHARD HOLD to keep slots from changing owners. Running migrations continue to copy data, but
+// cannot hand over. One thread per shard renews the hold at that shard's leader. The hold expires
+// within seconds if this process dies, and lapses briefly after an election.
 class MigrationHold {
  public:
   explicit MigrationHold(Clock* clock);
   // Releases the hold, and waits until the shards have been told.
   ~MigrationHold();
 
-  // Sets the hold, and waits for handovers that are already under way. Call it once.
+  // Sets the hold, and waits for any slot handovers in progress to finish. Call it only once.
   Status Acquire(const Topology& topology, const ClusterClientOptions& options);
-  // Thread-safe, and does not wait.
+  // Releases the hold without waiting for the shards to be told. Thread-safe.
   void Release() KIWI_EXCLUDES(mu_);
 
  private:
@@ -238,8 +239,8 @@ Status MigrationHold::Acquire(const Topology& topology, const ClusterClientOptio
     threads_.push_back(std::async(std::launch::async, std::move(hold)));
   }
   for (size_t i = 0; i < results.size(); ++i) {
-    // Ignore kBusy (a stuck handover): the backup may still be complete, and is verified
-    // afterwards.
+    // Ignore kBusy, which means that a slot handover is stuck. The backup may still turn out
+    // complete, and it is verified afterwards.
     if (const Status status = results[i].get(); status.code() != StatusCode::kBusy)
       KIWI_RETURN_IF_ERROR(status.WithContext(topology.shards[i].Label()));
   }
@@ -277,8 +278,8 @@ class FolderFetcher {
                 Clock* clock)
       : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
 
-  // Fetches all shards until the files cover all slots. Only a new shard or an election forces
-  // another round.
+  // Fetches a backup of every shard, and repeats until the files cover all slots. Another round is
+  // needed only if a shard was added or an election took place.
   Status Run() {
     constexpr int kRoundsMax = 8;
     for (int round = 0; round < kRoundsMax; ++round) {
@@ -298,7 +299,7 @@ class FolderFetcher {
   }
 
  private:
-  // Fetches several shards at once, so that the hold is short.
+  // Fetches several shards in parallel, to keep the migration hold short.
   Status FetchAll(const Topology& topology) {
     constexpr size_t kParallelMax = 16;
     MigrationHold hold(clock_);
@@ -385,7 +386,8 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
   const std::string whole = storage::AbsolutePath(path);
   const std::string partial = whole + storage::kPartialSuffix;
   if (storage::Exists(whole)) return {StatusCode::kInvalidArgument, path + " exists already"};
-  // A missing parent may be a mistyped path or an unmounted disk, so it is not created.
+  // Do not create a missing parent folder, because the cause may be a mistyped path or an unmounted
+  // disk.
   if (!storage::IsDirectory(storage::ParentPath(whole))) {
     return {StatusCode::kNotFound, "cannot create " + path + ": its folder is missing"};
   }
@@ -420,11 +422,12 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     if (topology.ok() && topology->sharded())
       return FetchBackupFolder(cluster, options.path, options.keys, clock);
     if (!topology.ok()) why = topology.status();
-    // Continue if SHARD STATUS is refused: backing up an unsharded cluster must not require that
-    // permission.
+    // Continue if SHARD STATUS is refused. Backing up an unsharded cluster must not require
+    // permission to run that command.
     if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return why;
   }
-  // Take the shard number from the node's reply, because an encrypted file may be unreadable here.
+  // Take the shard number from the node's reply rather than from the file, which may be encrypted
+  // with a key that we do not have.
   const auto check = [&](const std::optional<CheckpointReport>&, int64_t shard) -> Status {
     if (shard == 0) return {};
     const std::string part = "the backup holds only shard " + std::to_string(shard);

@@ -1,6 +1,6 @@
-// `kiwi-ctl backup` saves a cluster into a file, or a sharded one into a folder (docs/formats.md,
-// "Backups of shards"). A backup appears under its name only when it is complete, and never
-// replaces another.
+// `kiwi-ctl backup` saves a cluster to a file, or a sharded cluster to a folder (docs/formats.md,
+// "Backups of shards"). A backup gets its final name only when it is complete, and never overwrites
+// an existing backup.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@ struct BackupOptions {
   std::string path;
   bool local = false;  // Saves only the shard of the given nodes.
   bool stale = false;  // Like `local`, but needs no leader, and may lack acknowledged writes.
-  BackupKeys keys;     // Only for verifying encrypted files.
+  BackupKeys keys;     // Encryption keys, used only to verify encrypted files.
 };
 
 // Saves and verifies a backup, and prints a summary. Files left by an interrupted run are removed.
@@ -32,12 +32,13 @@ struct BackupSummary {
   uint64_t bytes = 0;
 };
 
-// Fetches a backup with all acknowledged writes of one shard over this connection, and verifies it.
+// Fetches and verifies a backup of the shard that `client` is connected to. The backup includes all
+// acknowledged writes.
 Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys);
 
 bool IsBackupFolder(const std::string& path);
-// Fails unless all files load, match the manifest, and together cover all slots. Prints a line for
-// each shard.
+// Verifies the backup folder of a sharded cluster, and prints a line for each shard. Fails unless
+// all files load, match the manifest, and together cover all slots.
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys);
 
 }  // namespace kiwi::ctl

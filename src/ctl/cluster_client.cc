@@ -18,7 +18,8 @@ namespace kiwi::ctl {
 // --- credentials ---
 
 Result<std::string> FindPassword(const std::string& given, const std::string& file) {
-  // Reading a variable also hides it from the process list, so both are always read.
+  // ReadSecretVariable also hides the variable from the process list, so always read both
+  // variables, even if neither is needed.
   const std::string own = ReadSecretVariable("KIWI_CTL_PASSWORD");
   const std::string of_redis_cli = ReadSecretVariable("REDISCLI_AUTH");
   if (!given.empty()) return given;
@@ -69,7 +70,8 @@ namespace {
 constexpr int64_t kBackoffMinMs = 50;
 constexpr int64_t kBackoffMaxMs = 1000;
 constexpr int64_t kAskMs = 2000;
-constexpr int64_t kExplainAtBackoffMs = 800;  // Reached after most of a second.
+// Once the backoff has grown this long, after most of a second, the reason for retrying is printed.
+constexpr int64_t kExplainAtBackoffMs = 800;
 
 bool IsRetryable(const Value& reply) {
   const std::string_view code = reply.error_code();
@@ -100,7 +102,8 @@ Result<MemberConnection> ConnectForStatus(const Member& node, const client::Conn
   return connection;
 }
 
-// Appends the other members in a reply to RAFT.STATUS, unless `nodes` has them already.
+// Appends to *nodes the members that a RAFT.STATUS reply lists, skipping the reply's sender and
+// duplicates.
 void AddOtherMembers(const Value& status, std::vector<Member>* nodes) {
   for (Member& member : OtherMembers(status)) {
     const auto covers = [&member](const Member& node) {

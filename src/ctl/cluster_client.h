@@ -36,7 +36,8 @@ tls::ContextOptions ContextOptionsOf(const TlsFlags& flags);
 // Loads the certificates and the key that `flags` name, and makes `connect` use TLS.
 Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect);
 
-// Masks the values of --password and --key-command, and the logins in URLs, for the process list.
+// Returns `args` with the values of --password and --key-command, and the credentials in URLs,
+// masked, so that they can be shown in the process list.
 std::vector<std::string> MaskPasswords(std::vector<std::string> args);
 
 // --- finding a node ---
@@ -52,7 +53,8 @@ struct ClusterClientOptions {
   client::ConnectOptions connect;
   int64_t timeout_ms = 30'000;  // Covers all attempts of one call.
   uint64_t shard = 0;  // If not 0, the search for the leader skips the nodes of other shards.
-  std::vector<std::string> login_flags;  // The flags that set `connect`, except --password.
+  // The command-line flags behind `connect`, except --password.
+  std::vector<std::string> login_flags;
 };
 
 // Returns the start of a kiwi-ctl command line that connects to `nodes` with this run's login
@@ -67,7 +69,8 @@ Status ErrorOf(const Value& reply);
 // Sends one command over a new connection. An error reply is returned as a value.
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
                       int64_t timeout_ms, const std::vector<std::string>& command);
-// Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
+// Appends to *nodes the client address of each member that a RAFT.STATUS reply lists, skipping
+// duplicates.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
 // Sends commands to a cluster, and retries with backoff until the timeout. A refused login is not
@@ -81,16 +84,16 @@ class ClusterClient {
   // goes to the cluster that the operator has confirmed. If SendToAny fetched the reply, later
   // calls are also restricted to the node that sent it.
   void Pin(const Value& status);
-  // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is
-  // found within 3 s.
+  // Returns the leader's RAFT.STATUS. If `any` is true and no leader is found within 3 s, returns
+  // another node's status instead.
   Result<Value> Status(bool any);
   // Finds the leader and sends the command. It retries only after errors that prove that the
   // command had no effect. Returns kUnknownOutcome if the connection broke after sending.
   Result<Value> SendToLeader(const std::vector<std::string>& command);
   Result<std::unique_ptr<Client>> ConnectToLeader();
-  // Like SendToLeader, but uses the first of the given nodes that answers. With `connection`, the
-  // reply may take kSlowReplyMs, a broken connection is kNetwork, and the caller gets the
-  // connection for further commands.
+  // Like SendToLeader, but uses the first configured node that answers. If `connection` is not
+  // null, it receives the open connection for further commands, the reply timeout is kSlowReplyMs,
+  // and a broken connection is reported as kNetwork.
   Result<Value> SendToAny(const std::vector<std::string>& command,
                           std::unique_ptr<Client>* connection = nullptr);
 
@@ -104,14 +107,14 @@ class ClusterClient {
   // Sleeps before the next attempt, and prints the reason once. Returns false if no attempt is
   // left; `why` is then the most informative error.
   bool BackOff(int64_t deadline_ns, ::kiwi::Status* why);
-  // Looks for the leader by asking each given node, and each member that they list, once.
-  // `follower` receives the RAFT.STATUS of the last node that answered without being the leader.
+  // Makes one attempt to find the leader, by asking the configured nodes and the members that they
+  // list. `follower` receives the RAFT.STATUS of the last non-leader that answered.
   Result<Leader> FindLeader(int64_t deadline_ns, Value* follower);
 
   ClusterClientOptions options_;
   Clock* const clock_;
   std::string cluster_id_;           // Empty before Pin.
-  std::optional<Address> answered_;  // The node of SendToAny's last reply.
+  std::optional<Address> answered_;  // The node that last replied to SendToAny.
   int64_t backoff_ms_ = 0;
   bool explained_ = false;
   ::kiwi::Status previous_error_;

@@ -95,8 +95,8 @@ Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   return ids;
 }
 
-// Returns the RAFT.STATUS of every node by address: those in `options.nodes`, and all members of
-// all shards that they know of.
+// Returns the RAFT.STATUS of every node, keyed by address. This covers `options.nodes`, and the
+// members of every shard that those nodes know of.
 Result<std::map<std::string, Value>> AskAllNodes(const ClusterClientOptions& options,
                                                  Clock* clock) {
   std::vector<Member> wanted;
@@ -147,7 +147,7 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
       "no node of this cluster uses a key from this file: use --node to name one that does");
 }
 
-// Returns an error unless `source.keys` open `source.path`.
+// Returns an error unless `source.path` can be opened with `source.keys`.
 Status CheckKeysOpen(const OfflineSource& source) {
   if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
   if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
@@ -206,10 +206,12 @@ Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& cluster
 }
 
 Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
-  // A report from only one of several nodes could make the operator discard a key still in use.
+  // Refuse several nodes: only one would be rotated, and its report could lead the operator to
+  // discard a key that the others still use.
   if (node.nodes.size() > 1)
     return RefuseKeyEdit("rotate-key takes one --node: run it for each node");
-  std::unique_ptr<Client> connection;  // Passing it extends the timeout to kSlowReplyMs.
+  // Passing this to SendToAny extends the timeout to kSlowReplyMs.
+  std::unique_ptr<Client> connection;
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(node, clock).SendToAny({"RAFT.ROTATE_KEY"}, &connection));
   if (reply.error) return ErrorOf(reply);

@@ -16,12 +16,13 @@ struct KeyOptions {
   std::vector<std::string> names;  // Ids of keys, or "none".
   std::string from;                // Another key file.
   bool decrypt_only = false;
-  std::vector<std::string> keep_for;  // Backups, archives and data directories.
+  // Paths of backups, archives and data directories whose keys must not be retired.
+  std::vector<std::string> keep_for;
 };
 
 Status CreateKeyFile(const KeyOptions& options);
-// Adds the keys in the file `from` if it is set, otherwise the key in `names`, and otherwise a
-// newly generated key.
+// Adds keys to the key file: those in the file `options.from` if it is set, otherwise the key in
+// `options.names`, and otherwise a newly generated key.
 Status AddKeys(const KeyOptions& options);
 // Retires the keys in `names`, or all but the first key if `names` is empty. Fails if any node of
 // the clusters at `clusters.nodes` is unreachable, or if a node or a path in `keep_for` still needs
@@ -29,8 +30,8 @@ Status AddKeys(const KeyOptions& options);
 Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& clusters, Clock* clock);
 Status ListKeyFile(const KeyOptions& options);
 
-// Makes one node rewrite its data under the first key of its file, and prints which keys it no
-// longer needs.
+// Makes one node re-encrypt its data with the first key in its key file, and prints which keys the
+// node no longer needs.
 Status RotateKey(const ClusterClientOptions& node, Clock* clock);
 
 }  // namespace kiwi::ctl

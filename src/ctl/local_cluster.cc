@@ -46,7 +46,7 @@ namespace {
 struct TestCertificates {
   std::string ca_cert_file;
   tls::KeyPair node;    // Valid for localhost, 127.0.0.1 and ::1.
-  tls::KeyPair client;  // Names no host, so its holder cannot pose as a node.
+  tls::KeyPair client;  // Contains no host name, so its holder cannot pose as a node.
 };
 
 constexpr long kDaySeconds = 86'400;
@@ -139,8 +139,8 @@ Status CreateAll(const TestCertificates& files) {
   return WriteCertificate(*ca, files.ca_cert_file);
 }
 
-// Returns the files in `folder`, and creates them first unless an earlier call has done so. The key
-// of the CA is not stored.
+// Returns the paths of the test certificates in `folder`, and creates them on the first call. The
+// CA's private key is not stored.
 Result<TestCertificates> ProvideTestCertificates(const std::string& folder) {
   const TestCertificates files = {
       .ca_cert_file = folder + "/ca.crt",
@@ -164,7 +164,7 @@ size_t ClusterCount(const LocalClusterOptions& options) {
   return std::max<size_t>(options.shards, 1);
 }
 
-// Completes `nodes` and `ports`, so that each node has a port.
+// Fills in the defaults for options->nodes and options->ports, so that each node has a port.
 Status LayOut(LocalClusterOptions* options) {
   std::vector<int>& ports = options->ports;
   const size_t clusters = ClusterCount(*options);
@@ -196,11 +196,12 @@ std::string Members(const LocalClusterOptions& options, size_t index) {
   return text;
 }
 
-// Runs in the forked child.
+// Executes kiwi-server. Runs in the forked child process.
 [[noreturn]] void ExecServer(std::vector<std::string> args, const std::string& log, pid_t parent) {
   prctl(PR_SET_PDEATHSIG, SIGTERM);
   if (getppid() != parent) _exit(1);
-  setpgid(0, 0);  // Ctrl-C goes to the parent, which stops the nodes.
+  // Leave the process group, so that Ctrl-C reaches only the parent, which then stops the nodes.
+  setpgid(0, 0);
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, nullptr);
@@ -220,7 +221,7 @@ std::string Members(const LocalClusterOptions& options, size_t index) {
 
 struct Node {
   size_t id = 0;
-  pid_t pid = 0;  // 0 after it has exited.
+  pid_t pid = 0;  // 0 once the node has exited.
   std::vector<std::string> command;
 };
 
@@ -289,8 +290,8 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
   return ended;
 }
 
-// Returns the node's requirepass, from whichever source sets it. Returns an empty string if the
-// node's options are invalid; the node reports that error itself.
+// Returns the node's requirepass, wherever it is configured. Returns an empty string if the node's
+// options are invalid; the node reports that error itself.
 std::string PasswordOf(const Node& node) {
   const auto line = config::ParseCommandLine(std::span(node.command).subspan(1));
   if (!line.ok()) return {};
@@ -345,8 +346,8 @@ shards::SlotSet EqualShare(size_t index, size_t count) {
                           .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
 }
 
-// The content of the file "shards" in the cluster's directory, which is written once all shards
-// have their slots.
+// The contents of the file "shards" in the cluster's directory. That file is written once all
+// shards have been assigned their slots.
 struct LocalLayout {
   size_t shards = 0;
   size_t nodes = 0;  // Per shard.
@@ -368,8 +369,8 @@ Status WriteLocalLayout(const std::string& dir, const LocalLayout& layout) {
                              fmt::format("shards {}\nnodes {}\n", layout.shards, layout.nodes));
 }
 
-// Returns the path of the file with the raft.secret of all nodes in `dir`, and creates it if
-// `create` is set.
+// Returns the path of the file that holds the raft.secret shared by all nodes in `dir`. Creates the
+// file if it is missing and `create` is true.
 Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
   std::string path = dir + "/secret";
   if (storage::Exists(path)) return path;
@@ -382,8 +383,8 @@ Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
   return path;
 }
 
-// Adds a shard for each list of raft addresses in `others`. All shards get equal ranges of slots,
-// in their order. After an interruption, another call resumes the work.
+// Adds a shard for each list of raft addresses in `others`, and divides the slots into equal
+// ranges, in shard order. If interrupted, a second call resumes the work.
 Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
   // Turn the balancer off, or it would give the empty shards slots of its own choice.
@@ -403,8 +404,8 @@ Status JoinLocalShards(DirectoryClient* directory,
   return directory->Send({"SHARD", "BALANCER", "ON"}).status();
 }
 
-// Joins the shards at the first start. Later starts leave them as they are, because users may have
-// moved slots or removed shards.
+// Joins the shards into one cluster, on the first start only. Later starts leave the layout alone,
+// because the operator may have moved slots or removed shards.
 Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   if (ReadLocalLayout(options.dir)) return {};
   std::vector<std::vector<std::string>> others(options.shards);
@@ -449,7 +450,7 @@ Result<std::string> WaitServing(const LocalClusterOptions& options, const sigset
   return DescribeShards(std::move(topology), first, clock);
 }
 
-// Returns when a signal asks to stop, or when all nodes have exited.
+// Waits until a stop signal arrives or all nodes have exited.
 Status Watch(const LocalClusterOptions& options, const sigset_t& signals,
              std::vector<Node>* nodes) {
   while (true) {
@@ -480,7 +481,7 @@ Result<std::vector<std::string>> SetUpTls(LocalClusterOptions* options) {
                                   flags.cert, "--key",    flags.key};
 }
 
-// Refuses options that contradict the shards in the directory.
+// Fails if the options contradict the shard layout stored in the cluster's directory.
 Status CheckLayout(const LocalClusterOptions& options) {
   const std::optional<LocalLayout> stored = ReadLocalLayout(options.dir);
   const LocalLayout wanted = {.shards = options.shards, .nodes = options.nodes};

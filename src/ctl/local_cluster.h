@@ -16,14 +16,15 @@ struct LocalClusterOptions {
   std::string server;  // Path of kiwi-server.
   std::string dir = "kiwi-cluster";
   size_t shards = 0;  // 0 for a cluster without shards.
-  size_t nodes = 0;   // Per shard. If 0, it follows from `ports`, or defaults to three.
+  // Nodes per shard. If 0, the number is derived from `ports`, or defaults to three.
+  size_t nodes = 0;
   // Starts uninitialized nodes, which can become another shard of the cluster in `dir`.
   bool extra = false;
   // The client port of each node, or only the first of consecutive ports. A node's raft port is its
   // client port + 10000, and its metrics port is its client port + 9000.
   std::vector<int> ports;
   std::vector<std::string> server_args;  // Passed to each node.
-  // Without a user, kiwi-ctl logs in with the nodes' requirepass.
+  // How kiwi-ctl logs in to the nodes. If no user is set, it uses the nodes' requirepass.
   client::ConnectOptions connect;
   bool tls = false;  // The nodes use only TLS, with test certificates in `dir`/tls.
 };

@@ -62,13 +62,14 @@ int RunOffline(const std::function<Status()>& command) {
   LogLevels levels;
   levels.fill(LogLevel::kWarn);
   SetLogLevels(levels);
-  std::signal(SIGPIPE, SIG_IGN);  // Survive `| head`, to remove the temporary copy of the log.
+  // Ignore SIGPIPE (as from `| head`), so that the temporary copy of the log is still removed.
+  std::signal(SIGPIPE, SIG_IGN);
   const Status status = command();
   std::fflush(stdout);
   return ExitCode(status);
 }
 
-// Returns the path of a program in the directory of this one.
+// Returns the path of the program `name` in the same directory as kiwi-ctl.
 std::string SiblingProgram(const std::string& name) {
   return storage::ParentPath(storage::CanonicalPath("/proc/self/exe")) + "/" + name;
 }
@@ -101,7 +102,7 @@ int Archive(const ArchiverOptions& options) {
 // --- subcommands that send one command ---
 
 enum class Recipient : uint8_t {
-  kLeader,  // The leader of the cluster or shard of --node.
+  kLeader,  // Sent to the leader of the cluster or shard that --node belongs to.
   kGivenNode,
   kAllShards,  // The server passes the command to the first shard, which decides for all.
 };
@@ -115,8 +116,8 @@ struct Forwarder {
   const char* args_syntax = "";
   int args_min = 0;
   int args_max = 0;
-  // Decides whether the command is still needed and needs consent. If null, it is always sent
-  // without asking.
+  // Determines whether the command is still needed, and whether the operator must confirm it. If
+  // null, the command is always sent without confirmation.
   Preview (*preview)(const Value& status, const Words& args) = nullptr;
 };
 
@@ -262,13 +263,13 @@ bool TakesValue(const CLI::App& command, const std::string& word) {
                              [&word](const CLI::App* each) { return TakesValue(*each, word); });
 }
 
-// The words of the command line, with the names of subcommands separated out. They are passed
-// first, because CLI11 accepts a flag only after the subcommand that declares it.
+// The command line, split into subcommand names and the remaining words. The names are passed to
+// CLI11 first, because it accepts a flag only after the subcommand that declares it.
 struct SortedWords {
   Words names;  // For example "shard", "add".
   Words rest;
-  // The last words, which go to kiwi-server. CLI11 must not see them, because it would interpret
-  // "[::1]" and "-h".
+  // The trailing arguments, which are passed to kiwi-server. They are kept from CLI11, which would
+  // interpret words such as "[::1]" and "-h".
   Words server_args;
 };
 
@@ -356,7 +357,7 @@ class CommandLine {
  public:
   CommandLine() {
     app_.require_subcommand(0, 1);
-    app_.fallthrough();  // Subcommands inherit this, and so accept the global flags.
+    app_.fallthrough();  // Subcommands inherit this setting, and so accept the global flags.
     AddGlobalOptions();
     AddInspection();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
@@ -387,7 +388,8 @@ class CommandLine {
     words.insert(words.end(), sorted.rest.begin(), sorted.rest.end());
     std::string error;
     try {
-      app_.parse(Words(words.rbegin(), words.rend()));  // CLI11 takes the words from the back.
+      // CLI11 expects the arguments in reverse order.
+      app_.parse(Words(words.rbegin(), words.rend()));
     } catch (const CLI::CallForHelp&) {
       std::fputs((app_.help() + (sorted.names.empty() ? "" : kSubcommandFooter)).c_str(), stdout);
       return 0;
@@ -408,8 +410,8 @@ class CommandLine {
     return command->callback([this, selected = std::move(action)] { action_ = selected; });
   }
 
-  // Returns the message for a parse error. Avoids CLI11's own message for unexpected words, which
-  // repeats them although one may be a password.
+  // Returns the message for a parse error. For unexpected arguments, CLI11's own message is not
+  // used, because it would print them, and one may be a password.
   std::string DescribeMistake(const CLI::ParseError& failure) const {
     for (const std::string& word : app_.remaining(/*recurse=*/true)) {
       if (word.starts_with("--") && word != "--")
@@ -433,8 +435,8 @@ class CommandLine {
     return status.ok() ? action_() : Fail(status.message());
   }
 
-  // Returns the flags that a suggested kiwi-ctl command needs to log in as this run does. Leaves
-  // out TLS flags that serve only raft ports or the source of an import.
+  // Returns this run's login flags, for use in the kiwi-ctl commands that messages suggest. Omits
+  // TLS flags that apply only to raft ports or to an import's source.
   Words LoginFlags() const {
     Words flags;
     const auto add = [&flags](const char* name, const std::string& value) {
@@ -454,7 +456,9 @@ class CommandLine {
 
   Status CompleteConnection() {
     for (const std::string& text : nodes_) {
-      if (text.find('@') != std::string::npos) {  // Later messages would repeat the password.
+      // Reject "user:password@host", because later messages would print the address with the
+      // password.
+      if (text.find('@') != std::string::npos) {
         return {StatusCode::kInvalidArgument, "--node takes host:port; see --user and --password"};
       }
       KIWI_ASSIGN_OR_RETURN(Address node, ParseAddress(text));
@@ -509,14 +513,14 @@ class CommandLine {
         ->take_last();
     app_.add_flag("--json", json_, "Print JSON objects, one per line; the last is the result");
     BindToEnvironment();
-    // Declared after BindToEnvironment, so that no environment variable can give consent for every
-    // command.
+    // --yes is declared after BindToEnvironment so that it gets no environment variable, which
+    // would silently confirm every command.
     app_.add_flag("-y,--yes", yes_, "Do not ask before deleting data or lowering redundancy");
     app_.add_flag("--version", version_, "Print the version and exit");
   }
 
-  // Lets KIWI_CTL_PASSWORD_FILE stand for --password-file, and so on. FindPassword reads the
-  // password's variable.
+  // Binds each global flag to an environment variable, such as KIWI_CTL_PASSWORD_FILE for
+  // --password-file. --password is skipped, because FindPassword reads its variable.
   void BindToEnvironment() {
     for (CLI::Option* const option : app_.get_options()) {
       std::string name = option->get_lnames().front();
@@ -997,7 +1001,7 @@ class CommandLine {
 }  // namespace kiwi::ctl
 
 int main(int argc, char** argv) {
-  umask(S_IRWXG | S_IRWXO);  // The files that kiwi-ctl writes hold data or keys.
+  umask(S_IRWXG | S_IRWXO);  // Keep new files private, because they hold data or encryption keys.
   kiwi::server::InstallTables();
   return kiwi::ctl::CommandLine().Run({argv + 1, argv + argc});
 }

@@ -1,8 +1,8 @@
-// Connects to a server whose address another server has announced, and verifies who answers.
+// Connects to a server at an address learned from another server, and verifies its identity.
 //
-// An announced address is meant for clients. It may lead to a load balancer, to another member, or
-// from this machine to an unrelated server. A step that must reach one specific server therefore
-// connects through ConnectToMember. Any thread may call these functions.
+// Announced addresses are meant for clients. From this machine, one may lead to a load balancer, to
+// another member, or to an unrelated server. Code that must reach one specific server therefore
+// connects through ConnectToMember. All functions are thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -39,7 +39,7 @@ struct Member {
 
 // Returns the identity of the node that sent this reply to RAFT.STATUS.
 ServerIdentity KiwiIdentity(const client::Value& raft_status);
-// Returns the member that `entry`, an element of "members" in a reply to RAFT.STATUS, describes.
+// Converts `entry`, an element of "members" in a RAFT.STATUS reply, to a Member.
 Member ListedMember(const client::Value& entry, const client::Value& raft_status);
 // Returns the members in a reply to RAFT.STATUS, except the node that sent the reply.
 std::vector<Member> OtherMembers(const client::Value& raft_status);
@@ -49,7 +49,7 @@ Status RefusalBy(const Address& server, const client::Value& error);
 
 struct MemberConnection {
   std::unique_ptr<client::Client> client;
-  client::Value proof;  // The reply that showed the identity; empty for kAny.
+  client::Value proof;  // The reply that proved the server's identity; empty for kAny.
 };
 
 // Connects to the member and verifies its identity. Returns kMismatch if another server answers,

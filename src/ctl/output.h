@@ -1,8 +1,9 @@
 // All output of kiwi-ctl: text, JSON, confirmation prompts and exit codes.
 //
 // With --json, standard output holds only JSON objects, one per line, and the last one is the
-// result. All text goes to standard error then, even from code that ignores this file, so no
-// subcommand can break the format. All functions are thread-safe, except EnableJson.
+// result. All other output is then redirected to standard error, even if it bypasses these
+// functions, so no subcommand can break the format. All functions are thread-safe, except
+// EnableJson.
 #pragma once
 
 #include <cstdint>
@@ -22,20 +23,21 @@ using Json = nlohmann::ordered_json;
 void EnableJson();
 bool JsonEnabled();
 
-// Adds fields to the JSON result. An array extends an earlier one of the same name.
+// Adds fields to the JSON result. If an array field already exists, the new items are appended to
+// it.
 void Report(const Json& fields);
-// Returns {name: [item]}, which appends one item to an array of the result.
+// Returns {name: [item]}. Passing this to Report appends `item` to the result's array `name`.
 Json Listed(const char* name, Json item);
-// Prints `text`, which includes its line ends, or with --json reports `fields` instead.
+// Prints `text` without adding a newline. With --json, adds `fields` to the JSON result instead.
 void Print(const std::string& text, const Json& fields);
 // Prints `line` at once, or with --json prints `fields` as a JSON line. For commands that stream
 // their output. Returns false if the write fails.
 bool PrintEvent(const std::string& line, const Json& fields);
 // Prints "warning: text", or with --json adds the text to "warnings".
 void PrintWarning(const std::string& text);
-// Prints a line of progress at once, even into a pipe.
+// Prints a progress line and flushes it, even if the output is a pipe.
 void PrintLine(const std::string& line);
-// Writes to standard error, after the program's name.
+// Writes `line` to standard error, prefixed with the program's name.
 void PrintNote(std::string_view line);
 
 // Asks the operator to confirm a step that deletes data or lowers redundancy. `plan` says what will
@@ -60,7 +62,8 @@ int FinishOutput(int exit_code);
 
 using TableRow = std::vector<std::string>;
 
-// Aligns the columns. The first row is the heading, and no other row is longer.
+// Formats the rows as a table with aligned columns. The first row is the heading, and no other row
+// may have more cells.
 std::string Table(const std::vector<TableRow>& rows);
 // Formats a number of bytes, such as "340 kB" or "12.5 GB".
 std::string DescribeSize(int64_t bytes);
@@ -71,7 +74,7 @@ std::string ShellCommand(const std::vector<std::string>& command);
 // object. The values are strings, integers or lists of such maps.
 std::string DescribeMap(const client::Value& map);
 Json JsonOfMap(const client::Value& map);
-// Returns one line. Invalid UTF-8 becomes U+FFFD.
+// Serializes `json` on one line. Invalid UTF-8 becomes U+FFFD.
 std::string JsonText(const Json& json);
 
 }  // namespace kiwi::ctl

@@ -33,15 +33,17 @@ class Queryable {
   // for commands like INFO and SCAN, which cover only the server that runs them.
   using PartVisitor = std::function<Status(Queryable* part)>;
   virtual Status ForEachPart(const PartVisitor& visit) { return visit(this); }
-  // Sends a command without keys to each part. An error reply becomes kInvalidArgument.
+  // Sends a keyless command to each server that ForEachPart visits. An error reply becomes
+  // kInvalidArgument.
   Status TellEachPart(const Command& command);
 
   // Calls `visit` with the keys of a database, a page at a time. A key may appear twice.
   Status Scan(uint64_t db, const std::function<Status(const std::vector<std::string>&)>& visit);
 };
 
-// Sends `commands` on a connection that has selected *selected_db. If the server refuses to select
-// `db`, that error is the reply to every command.
+// Runs `commands` in database `db`. *selected_db tracks the database that the connection has
+// currently selected. If the server refuses to select `db`, that error is returned as the reply to
+// every command.
 Result<Replies> AskInDatabase(client::Client* client, uint64_t* selected_db, uint64_t db,
                               const std::vector<Command>& commands);
 
@@ -52,8 +54,9 @@ uint64_t InfoNumber(std::string_view info, std::string_view name);
 // Returns the number of keys in each database that INFO lists.
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 
-// Identifies the cluster or shard that sent this reply to RAFT.STATUS, until its members change.
-// The cluster id alone is not enough, because all shards share it.
+// Returns a string that identifies the cluster or shard that sent this RAFT.STATUS reply. The
+// string changes when the membership changes. The cluster id alone is not enough, because all
+// shards share it.
 std::string ClusterFingerprint(const client::Value& raft_status);
 
 using Libraries = std::map<std::string, std::string>;  // Source code by name.

@@ -46,7 +46,8 @@ std::string DescribeSnapshot(const Value& snapshot) {
          (exceeded ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"]));
 }
 
-// Returns the RAFT.STATUS of exactly this node. An error reply becomes an error.
+// Returns this node's own RAFT.STATUS, without looking for the leader. An error reply fails the
+// call.
 Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
                             int64_t timeout_ms) {
   KIWI_ASSIGN_OR_RETURN(Value status, AskNode(node, options.connect, timeout_ms, {"RAFT.STATUS"}));
@@ -63,7 +64,8 @@ const char* LinkCell(const Value& member) {
   return IsReachable(member) ? "connected" : "down";
 }
 
-// Returns why the node with this RAFT.STATUS refuses clients or stores nothing, or an empty string.
+// Returns why the node that sent this RAFT.STATUS is not serving or has a storage error, or an
+// empty string if it is healthy.
 std::string NodeFault(const Value& status) {
   const std::string node = "node " + status["node_id"].text;
   if (status["state"].text != "serving") return node + " is " + status["write_fault"].text;
@@ -183,7 +185,7 @@ namespace {
 // on the leader and returns a follower's status.
 constexpr int64_t kShardAnswerMs = 6000;
 
-// Returns the entry of RAFT.STATUS for a node, or an empty value.
+// Returns the node's entry in the member list of a RAFT.STATUS reply, or an empty value.
 Value MemberOf(const Value& raft, const ShardNode& node) {
   for (const Value& member : raft["members"].items) {
     if (member["id"].text == std::to_string(node.id)) return member;
@@ -198,7 +200,8 @@ std::string NameOfOwner(const Topology& topology, const std::string& node_name) 
   return "node " + node_name;
 }
 
-// Returns why the node does not serve as a shard of this cluster, or an empty string.
+// Returns why the node that sent this RAFT.STATUS is not serving as part of the cluster
+// `cluster_id`, or an empty string if it is.
 std::string ServiceFault(const Value& raft, const std::string& cluster_id) {
   const std::string& state = raft["state"].text;
   // Version 0.9 reports an uninitialized node as "blank".
@@ -209,15 +212,15 @@ std::string ServiceFault(const Value& raft, const std::string& cluster_id) {
 }
 
 struct Findings {
-  std::vector<std::string> outages;  // Some writes cannot commit.
+  std::vector<std::string> outages;  // Problems that keep some writes from committing.
   std::vector<std::string> degradations;
 };
 
 // The state of all shards at one moment.
 class Overview {
  public:
-  // Asks all shards at once. A shard that does not answer delays this by a few seconds, and counts
-  // as down.
+  // Queries all shards in parallel. An unresponsive shard delays the call by a few seconds, and
+  // counts as down.
   static Overview Collect(Topology topology, const ClusterClientOptions& options, Clock* clock);
 
   std::string Text() const;
@@ -228,7 +231,7 @@ class Overview {
   struct Report {
     Value raft;                     // RAFT.STATUS; empty if no node has answered.
     std::string fault;              // Why the shard cannot commit writes.
-    std::vector<Value> migrations;  // Running exports.
+    std::vector<Value> migrations;  // The shard's outgoing slot migrations that are still running.
 
     const char* Health() const {
       if (!fault.empty()) return "down";
@@ -246,7 +249,7 @@ class Overview {
   Topology topology_;
   std::vector<Report> reports_;  // In the order of the topology's shards.
   Value health_;
-  std::string health_error_;  // Why the scores are missing.
+  std::string health_error_;  // Why the SHARD HEALTH scores are unavailable.
 };
 
 Overview Overview::Collect(Topology topology, const ClusterClientOptions& options, Clock* clock) {
@@ -406,7 +409,7 @@ Json Overview::ToJson() const {
           {"shards", std::move(shards)}};
 }
 
-// Returns the topology as the first of `nodes` that answers knows it. If none does, it warns that
+// Returns the topology reported by the first of `nodes` that answers. If none answers, warns that
 // the output may cover only one shard, and returns a topology without shards.
 Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClientOptions& options) {
   Status last;
@@ -419,8 +422,8 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
   return {};
 }
 
-// Adds the fault of the --node itself, if any, because the leader may not list that node (e.g.
-// after its removal).
+// Checks the node given with --node, and adds any fault to `findings`. The leader's status is not
+// enough, because it may not list that node, for example after its removal.
 void JudgeNamedNode(const ClusterClientOptions& options, Findings* findings) {
   if (options.nodes.size() != 1) return;
   const Result<Value> own =
@@ -493,12 +496,13 @@ constexpr int64_t kTraceAnswerMs = 2000;
 constexpr char kTraceMissing[] = " does not answer, so its lines are missing";
 
 struct NodeTrace {
-  std::string name;  // The id, followed by the shard if there are shards.
+  std::string name;  // The node id, followed by its shard in a sharded cluster.
   Address address;
   std::vector<Value> lines;  // The reply to RAFT.TRACE.
 };
 
-// Asks the given nodes and all members that they name. Appends `suffix` to the names of the nodes.
+// Fetches the trace from the given nodes and from all members that they list. Appends `suffix` to
+// each node's name.
 Result<std::vector<NodeTrace>> CollectTraces(const ClusterClientOptions& options,
                                              const std::string& id, const std::string& suffix) {
   const int64_t timeout_ms = std::min(options.timeout_ms, kTraceAnswerMs);
@@ -580,8 +584,8 @@ Status ShowTrace(const ClusterClientOptions& options, const std::string& id) {
                   "no node has log lines for the trace id " + id +
                       ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
   }
-  // Clocks differ between machines, so the node that received the request comes first regardless of
-  // its timestamps.
+  // Sort the node that received the request first, regardless of its timestamps, because clocks
+  // differ between machines.
   std::ranges::sort(nodes, {}, [](const NodeTrace& node) {
     const auto received = [](const Value& line) {
       return line["line"].text.starts_with(kTraceStart);

@@ -32,7 +32,7 @@ std::vector<std::string> FindDegradations(const Value& status);
 // Formats the members as a table.
 std::string DescribeCluster(const Value& status);
 
-// Asks all shards, and formats them and their nodes as tables.
+// Queries all shards, and formats the shards and their nodes as tables.
 std::string DescribeShards(Topology topology, const ClusterClientOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

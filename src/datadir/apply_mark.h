@@ -23,7 +23,8 @@ using MarkedCommandName = std::array<char, 48>;
 
 struct StoredMark {
   raft::ApplyMark mark;
-  bool replaying = false;  // The run ended before it had replayed its existing log.
+  // The previous run ended while it was still replaying its log at startup.
+  bool replaying = false;
   std::string command;
 
   // Returns "position=INDEX:RECORD command=NAME".

@@ -71,8 +71,9 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
     const std::optional<Damage> damage = disk->FindDamage(options, opened);
     if (!damage) return opened;
     const Identity identity = disk->identity_;
-    disk.reset(new DataDir(options, clock));                     // This closes all files.
-    if (options.fault_fs != nullptr) options.fault_fs->Crash();  // Resets its list of open files.
+    disk.reset(new DataDir(options, clock));  // Destroying the old DataDir closes all its files.
+    // Crash() makes the test file system forget its open files.
+    if (options.fault_fs != nullptr) options.fault_fs->Crash();
     disk->identity_ = identity;
     bool repairs = identity.token && !identity.pending && identity.fenced_by == 0 &&
                    damage->error.code() == StatusCode::kCorruption;
@@ -101,16 +102,16 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
 Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const DataPlace place = PlaceOf(options);
   const Result<Identity> stored = ReadIdentity(dir_, keys_);
-  // kConfig means that the encryption key is missing. Fail without touching the file, which a start
-  // with the key can read.
+  // kConfig means that the encryption key is missing. Fail without modifying the identity file, so
+  // that the node can read it once the key is provided.
   if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
     return ClearForToken(place, identity_);
   if (!IsUninitialized(place)) {
     if (identity_.token) return {};
-    // The directory has data but no valid identity. A wrong option is likelier than damage, so let
-    // ClaimData check first.
+    // The directory has data but no valid identity file. A misconfiguration is more likely than
+    // damage, so let ClaimData check for one first.
     KIWI_RETURN_IF_ERROR(ClaimData(place).status());
     KIWI_RETURN_IF_ERROR(stored.status());
     return {StatusCode::kCorruption,
@@ -122,9 +123,10 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A node without a raft port bootstraps a cluster of its own. The exception is a node with
-  // cluster-enabled that would start from a staged file. It waits for an operator, because clients
-  // of the original cluster could otherwise be routed to the clone.
+  // A node without a raft port bootstraps a single-node cluster automatically. The exception is a
+  // node with cluster-enabled that would start from a staged file, which makes it a clone. That
+  // node waits for an operator, because clients of the original cluster could otherwise be routed
+  // to the clone.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
@@ -171,7 +173,7 @@ Status DataDir::OpenData(const DataDirOptions& options) {
   return {};
 }
 
-// Opens an empty log and state in memory, so that an uninitialized or damaged node can answer
+// Opens an empty in-memory log and state, so that an uninitialized or damaged node can still answer
 // kiwi-ctl and its peers. `damage` is null for an uninitialized node.
 Status DataDir::OpenEmpty(DataDirOptions* options, const Damage* damage) {
   identity::NodeView& disk = unopened_.emplace();
@@ -210,8 +212,8 @@ std::optional<Damage> DataDir::FindDamage(const DataDirOptions& options, Status 
     error = FindUnreadableFile(PlaceOf(options).log_path);
   }
   const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
-  // If the node that supplies a new cluster's data cannot load its staged file, treat that as
-  // damage. The node then stays up, and the operator can stage a smaller file.
+  // If the donor of a new cluster cannot load its staged file, treat that as damage instead of
+  // failing. The node then stays up, and the operator can stage a smaller file.
   const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
                         !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
   if (suspect_ == Suspect::kNone ||
@@ -243,7 +245,7 @@ void DataDir::FindSurvivingCheckpoint(const StateOptions& options) {
   }
 }
 
-// Checks that the label belongs to this identity, and finishes a quarantine that has begun.
+// Checks that the data label matches this node's identity, and finishes any interrupted quarantine.
 Status DataDir::ClaimDirectory(const DataDirOptions& options) {
   DataPlace place = PlaceOf(options);
   place.disk_id = identity_.disk;
@@ -295,8 +297,8 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   return CheckLogEnd(summary_, place.log_path, log_->LastIndex());
 }
 
-// Opens the state directory that the log names. The donor of a pending join token copies its staged
-// file there, unless it keeps its own data.
+// Opens the state directory that the log names. If this node is the donor of a pending join token,
+// its staged file is copied into that directory, unless the node keeps its own data.
 Status DataDir::OpenState(const DataDirOptions& options) {
   const std::string name = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
   if (label_.phase != DataLabel::Phase::kBeginning && !storage::IsDirectory(dir_ + "/" + name)) {
@@ -309,8 +311,8 @@ Status DataDir::OpenState(const DataDirOptions& options) {
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
-  // Check the staged file's name: if this join token failed before, the node may have staged
-  // another file since.
+  // Check that this is still the file that the join token names. If an earlier attempt to use the
+  // token failed, another file may have been staged since.
   if (!identity_.keeps_log() && *found != identity_.token.value().staged)
     return {StatusCode::kCorruption, staged_.path() + " is not the file that the join token names"};
   return staged_.CopyTo(loaded_.store->files()).WithContext(staged_.path());
@@ -333,7 +335,8 @@ Status DataDir::MarkRun(const DataDirOptions& options) {
 Status DataDir::Load(const DataDirOptions& options) {
   const bool bootstraps = identity_.pending && !first_membership_.voters.empty();
   const bool begins_empty = bootstraps && !identity_.donates();
-  // The initial members' configuration files may differ, but their keyspaces must start out equal.
+  // The initial members must start with identical keyspace settings, but their configuration files
+  // may differ. So start them all with the defaults (see KeyspaceOptions::settled).
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
                                            ? keyspace::KeyspaceOptions{.settled = false}
                                            : options.keyspace;
@@ -358,9 +361,9 @@ Status DataDir::Load(const DataDirOptions& options) {
   }
   if (label_.phase == DataLabel::Phase::kBeginning) {
     host.meta.membership = first_membership_;
-    // A checkpoint that ends before its membership's index is never sent as a snapshot. Setting
-    // that index to the entry that BeginGeneration will add ensures that no member misses the
-    // entry.
+    // On the donor, set the membership's index to that of the entry that BeginGeneration will add.
+    // A checkpoint that ends before its membership's index is never sent as a snapshot, so no
+    // member can miss that entry.
     host.meta.membership.index = loaded_index_ + (bootstraps && identity_.donates() ? 1 : 0);
     // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on
     // disk.
@@ -403,9 +406,9 @@ Status DataDir::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node
     const raft::Membership& newest = NewerMembership(initial_.membership, checkpoint.membership);
     return newest == initial_.membership ? Status() : log_->SetMembership(newest);
   }
-  // The log lacks the checkpoint's last entry, which could not be synced when the checkpoint was
-  // written. Uncommitted entries of another term may stand in its place. The checkpoint is then the
-  // newest state.
+  // The log lacks the checkpoint's last entry, because that entry could not be synced when the
+  // checkpoint was written. The log may hold uncommitted entries from another term at that index
+  // instead. Either way, the checkpoint is the newest state, so continue from it.
   KIWI_LOG(
       kWarn,
       "log is older than the checkpoint, continuing from the checkpoint log_end={} checkpoint={}",
@@ -426,7 +429,7 @@ Status DataDir::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node
 
 // Bootstraps or recovers the cluster as the identity::JoinToken specifies. Commits the whole log
 // under the token's membership, which supersedes all membership changes in the log, and then
-// commits the token's commands. If a later start repeats this, it only appends those commands
+// commits the token's commands. Safe to repeat after a restart, which only appends those commands
 // again.
 Status DataDir::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
@@ -436,17 +439,17 @@ Status DataDir::BeginGeneration() {
                                            .index = log_->LastIndex() + 1,
                                            .data = EncodeFirstEntry(token.commands)}};
   raft::Membership membership = token.membership;
-  // Snapshots older than the membership's index are never sent, so every node that can become
-  // leader has this entry.
+  // Give the membership the index of the generation's first entry. Snapshots older than the
+  // membership's index are never sent, so every node that can become leader will have that entry.
   identity_.first_commit = membership.index = first.front().index;
   // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
   const raft::HardState hard_state{
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // Remove an apply mark which proves that a record was never applied here. The mark would make
-  // this node skip the record as poison, although a lost member may have applied it and replied to
-  // the client.
+  // An apply mark with `proof` set says that this node never applied the marked record. Remove such
+  // a mark: it would make this node skip the record as poison, although a lost member may have
+  // applied the record and replied to the client.
   if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(
@@ -538,8 +541,8 @@ Status DataDir::SetIdentity(const Identity& identity) {
   return StoreIdentity();
 }
 
-// With the log engine `memory`, the identity must not outlive the data. So the file exists only
-// while a join token is pending.
+// With the `memory` log engine, the identity must not outlive the in-memory data, so the identity
+// file is kept only while a join token is pending.
 Status DataDir::StoreIdentity() {
   MutexLock lock(label_mu_);
   const Identity now = identity();
@@ -550,7 +553,7 @@ Status DataDir::StoreIdentity() {
 Result<std::string> DataDir::RefreshStaged() {
   Result<std::string> name = std::string();
   if (storage::Exists(staged_.path())) {
-    // Check with the keys that the next start will load.
+    // Validate the staged file with the encryption keys that the node will load at its next start.
     const auto next_keys = storage::Keyring::Load(keys_->source());
     name = next_keys.ok() ? StagedFile(dir_, *next_keys).Name(feature_level_) : next_keys.status();
   }

@@ -1,15 +1,16 @@
 // DataDir owns one node's data directory: its lock, its small files and its log.
 //
 // Raft is safe only if a node remembers every entry that it has acknowledged and every vote that it
-// has cast. So Open must tell a first start from lost files, and a loss from a wrong option. It
-// reads the identity and the label, opens the log, and loads the checkpoint that the log names,
-// checking each against the ones before. A wrong option is an error. Damage makes Open close
-// everything and try once more, either after it has quarantined the data, or with an empty log and
-// state in memory.
+// has cast. Open must therefore distinguish a first start from lost files, and lost files from a
+// misconfiguration. It reads the identity file and the data label, opens the log, and loads the
+// checkpoint that the log names, checking each against the earlier ones. A misconfiguration is an
+// error. If Open finds damage, it closes everything and tries once more, either after quarantining
+// the data, or with an empty in-memory log and state.
 //
 // A node that may have lost entries records that in a loss mark before it runs, and does not vote
-// while the mark is set. There are two: DataLabel::repairing after damage, and the run mark
-// (log_summary.h) after a machine crash. README.md follows one repair step by step.
+// while the mark is set. There are two loss marks: DataLabel::repairing is used after damage, and
+// the run mark (log_summary.h) after a machine crash. README.md walks through a repair step by
+// step.
 #pragma once
 
 #include <atomic>
@@ -67,36 +68,38 @@ class DataDir {
   // Locks the directory, carries out a pending identity::JoinToken, checks that the data belong to
   // this node (data_label.h), opens the log, and loads the last checkpoint.
   //
-  // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized
-  // node, or one with damage that no peer can repair, gets an empty log and state in memory that
-  // belong to no cluster.
+  // If a member's data are damaged, Open moves them to quarantine and continues without them
+  // (repair.h). If the node is uninitialized, or no peer can repair the damage, Open provides an
+  // empty in-memory log and state that belong to no cluster.
   //
   // Returns kBusy if another server holds the lock.
   static Result<std::unique_ptr<DataDir>> Open(DataDirOptions options, Clock* clock);
-  // Transfers ownership of the loaded state. Call it once, and destroy the state before this
-  // object, which holds the lock.
+  // Transfers ownership of the loaded state. Call this once. The state must be destroyed before
+  // this object, which holds the directory lock.
   LoadedState TakeLoadedState() { return std::move(loaded_); }
 
   const std::string& path() const { return dir_; }
   const std::string& log_path() const { return log_path_; }
   uint64_t disk_id() const { return disk_id_; }
   raft::DurableLog& log() { return *log_; }
-  // Returns the index of the last entry that the checkpoint loaded by Open covers.
+  // Returns the last log index covered by the checkpoint that Open loaded.
   raft::LogIndex loaded_index() const { return loaded_index_; }
   // Returns false if the configured log engine is `memory`.
   bool persistent() const { return persistent_; }
-  // Returns false if the node is not persistent(), or if Open has substituted an empty log.
+  // Returns false if the log is only in memory: either persistent() is false, or Open has
+  // substituted an empty log for an uninitialized or damaged one.
   bool log_on_disk() const { return shutdown_marker_.has_value(); }
   // Returns the log summary as Open left it. The Scrubber updates the file from then on.
   const LogSummary& initial_summary() const { return summary_; }
-  // Returns the newest membership known at the start, from the log or from other files.
+  // Returns the newest membership found at startup, in the log or in the other files.
   const raft::Membership& remembered_membership() const { return remembered_; }
 
   // --- Data that survived damage ---
 
-  // Returns true from the detection of lost or damaged data until the node has caught up.
+  // Returns true if lost or damaged data have been detected, and the node has not caught up yet.
   bool repairing() const { return repairing_.load(); }
-  // Fills surviving_records(). Call it after Open if repairing(), before other threads start.
+  // Loads the records that surviving_records() returns. Call this after Open if repairing() is
+  // true, before other threads start.
   Status LoadSurvivingRecords();
   // Returns the keyspace records that survived disk damage: those of the surviving checkpoint,
   // updated with the newest known ACL users.
@@ -108,31 +111,31 @@ class DataDir {
   // --- Identity ---
 
   raft::NodeId configured_id() const { return configured_id_; }
-  // Describes this disk for kiwi-ctl and the peers, given the status of the Raft node that runs on
-  // it and StateStore::diverged. Never waits for the disk.
+  // Describes this disk for kiwi-ctl and for peers. `status` is the status of the local Raft node,
+  // and `state_diverged` is StateStore::diverged(). Never blocks on disk I/O.
   identity::NodeView Describe(const raft::Member& self, const raft::NodeStatus& status,
                               bool state_diverged) const KIWI_EXCLUDES(identity_mu_);
   Identity identity() const KIWI_EXCLUDES(identity_mu_);
   // Writes the current identity to disk, encrypted with the current key.
   Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
 
-  // SetIdentity, RefreshStaged and the methods of staged() wait for the disk, and their calls must
-  // not overlap.
+  // SetIdentity, RefreshStaged and the methods of staged() block on disk I/O, and must not be
+  // called concurrently.
 
   // Replaces the identity and writes it to disk. The new identity takes effect even if the write
   // fails.
   Status SetIdentity(const Identity& identity) KIWI_EXCLUDES(identity_mu_);
   StagedFile& staged() { return staged_; }
-  // Checks the staged file again, and returns its StagedFile::Name, which Describe reports from now
-  // on. Removes the file if the next start could not read it.
+  // Validates the staged file again, and returns its StagedFile::Name, which Describe reports from
+  // now on. Removes the file if the node would be unable to read it at its next start.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
   // --- Encryption keys ---
 
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
-  // Returns the ids of the master keys that the stored data need (DataLabel::keys). Never waits for
-  // the disk.
+  // Returns the ids of the master keys needed to decrypt the stored data (DataLabel::keys). Never
+  // blocks on disk I/O.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.
   Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
@@ -141,11 +144,12 @@ class DataDir {
 
   // Returns true if the disk records that this node may have lost log entries, and must not vote.
   bool loss_marked() const { return loss_marked_.load(std::memory_order_relaxed); }
-  // Durably records whether this node may have `lost` log entries. Requires log_on_disk(). It
-  // blocks, and calls must not overlap. A failure is logged, and leaves loss_marked() unchanged.
+  // Durably sets the loss mark if `lost` is true, meaning that this node may have lost log entries,
+  // and otherwise clears it. Requires log_on_disk(). Blocks, and must not be called concurrently. A
+  // failure is logged, and leaves loss_marked() unchanged.
   void PersistLossMark(bool lost);
-  // Writes the run mark if a full disk prevented that in Open. Nothing may be written to the log
-  // until this succeeds. Requires log_on_disk().
+  // Writes the run mark (log_summary.h) if Open could not because the disk was full. Nothing may be
+  // written to the log until this succeeds. Requires log_on_disk().
   Status FlushRunMark() KIWI_EXCLUDES(label_mu_);
   // Records that the whole log is on disk. Call it last, after the Raft node has stopped and synced
   // its log. Requires log_on_disk().
@@ -155,24 +159,25 @@ class DataDir {
 
   // Checks that the data and log directories still exist. May block.
   Status CheckFolders() const;
-  // Returns kNoSpace if the disk is too full for the next start to join or bootstrap a cluster. May
-  // block.
+  // Returns kNoSpace if the disk is too full for the node to join or bootstrap a cluster at its
+  // next start. May block.
   Status CheckFreeSpace() const;
   // Saves the bytes of a skipped poison record for a bug report, unless the data are encrypted.
   // Blocks.
   void SavePoisonRecord(std::string_view record) const;
 
  private:
-  // Says which files count as damaged if OpenData returns kCorruption. kNone means that the
-  // checkpoint is intact but cannot be loaded. A copy from another node would fail in the same way,
-  // so no repair is tried.
+  // Which files to treat as damaged if OpenData returns kCorruption. kNone means that the
+  // checkpoint is intact but cannot be loaded. No repair is attempted in that case, because a copy
+  // from another node would fail in the same way.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
   DataDir(const DataDirOptions& options, Clock* clock);
   Status ChooseIdentity(const DataDirOptions& options);
   Status OpenData(const DataDirOptions& options);
   Status OpenEmpty(DataDirOptions* options, const Damage* damage);
-  // Returns nullopt unless this error of OpenData means that files are damaged.
+  // Describes the damage that an error from OpenData indicates. Returns nullopt if the error is not
+  // caused by damaged files.
   std::optional<Damage> FindDamage(const DataDirOptions& options, Status error) const;
   void FindSurvivingCheckpoint(const StateOptions& options);
   Status ClaimDirectory(const DataDirOptions& options);
@@ -198,10 +203,10 @@ class DataDir {
   Identity identity_;
   std::string staged_name_;
   StagedFile staged_;
-  raft::Membership first_membership_;  // The first membership of a new log.
+  raft::Membership first_membership_;  // The membership with which a new log starts.
   raft::Membership remembered_;
-  // Describes an uninitialized or damaged disk. Set only while an empty log and state in memory
-  // stand in for that disk.
+  // Describes an uninitialized or damaged disk. Set only while the node runs on an empty in-memory
+  // log and state instead of that disk.
   std::optional<identity::NodeView> unopened_;
   // The newest checkpoint that survived damage. It may be in quarantine.
   struct SurvivingCheckpoint {
@@ -213,12 +218,12 @@ class DataDir {
   std::optional<SurvivingCheckpoint> surviving_checkpoint_;
   struct {
     keyspace::Records records;
-    raft::Term term = 0;  // The log position that the users reflect.
+    raft::Term term = 0;  // `term` and `index` give the log position of the ACL users in `records`.
     raft::LogIndex index = 0;
   } surviving_;
   bool persistent_ = true;                     // False with the log engine `memory`.
   std::vector<storage::FolderWatch> folders_;  // The data and log directories.
-  Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is stored.
+  Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is written to disk.
   DataLabel label_;
   mutable Mutex needed_keys_mu_;
   // A copy of label_.keys that can be read while the label is being written.
@@ -228,12 +233,13 @@ class DataDir {
   // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The disk records that this node must not vote.
-  std::atomic<bool> repairing_{false};    // label_.repairing, or unrepairable damage.
+  // Set if label_.repairing is set, or if the damage cannot be repaired.
+  std::atomic<bool> repairing_{false};
   std::unique_ptr<raft::DurableLog> log_;
   raft::InitialState initial_;  // The log's state when it was opened.
   uint64_t disk_id_ = 0;        // A copy of label_.disk_id.
   raft::LogIndex loaded_index_ = 0;
-  LoadedState loaded_;  // Last, so that a failed Open closes the state before the log.
+  LoadedState loaded_;  // Declared last, so that a failed Open closes the state before the log.
 };
 
 }  // namespace kiwi::datadir

@@ -24,8 +24,8 @@ Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
 std::string DefaultLogPath(const std::string& dir) { return dir + "/log"; }
 
-// Returns the log path as the label stores it: empty for the default, so that the directory can
-// move.
+// Returns the log path in the form that the label stores. The default path is stored as an empty
+// string, so that the data directory can be moved.
 std::string LabelledLogPath(const DataPlace& place) {
   if (place.log_path == DefaultLogPath(place.dir)) return {};
   return storage::AbsolutePath(place.log_path);
@@ -62,22 +62,22 @@ Status CheckLabel(const DataPlace& place, const DataLabel& label) {
 constexpr char kNewKeyAdvice[] =
     "cannot begin to use the new key; to start without it, put the previous key first";
 
-// Returns false if the label lists the key already.
+// Adds `key` to the label's keys. Returns false if it was already listed.
 bool AddKey(storage::KeyId key, DataLabel* label) {
   if (std::ranges::find(label->keys, key) != label->keys.end()) return false;
   label->keys.push_back(key);
   return true;
 }
 
-// Returns true if the folder has a file whose name matches, or cannot be read.
+// Returns true if the folder contains a file whose name matches, or if the folder cannot be read.
 bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string& name)> matches) {
   const Result<std::vector<std::string>> names = storage::ListDirectory(path);
   if (!names.ok()) return names.status().code() != StatusCode::kNotFound;
   return std::ranges::any_of(*names, matches);
 }
 
-// Returns true for files of the built-in engines: CURRENT, and the numbered files that hold
-// entries.
+// Returns true for the file names that the built-in log engines use: CURRENT, and the numbered
+// files that hold entries.
 bool IsLogFile(const std::string& name) {
   return name == "CURRENT" || (name.front() >= '0' && name.front() <= '9');
 }
@@ -90,7 +90,8 @@ bool HoldsLog(const DataPlace& place) {
   return built_in ? HoldsFileNamed(place.log_path, &IsLogFile) : HoldsFiles(place.log_path);
 }
 
-// Returns true for a folder that no log has ever locked, and for a dangling link.
+// Returns true if `log_path` looks like an unmounted volume: a folder without the log's lock file,
+// or a dangling symlink.
 bool MayBeUnmounted(const std::string& log_path) {
   return storage::Exists(log_path) &&
          !storage::Exists(log_path + "/" + storage::DirectoryLock::kFileName);
@@ -178,7 +179,9 @@ Status CompleteDataLabel(const DataPlace& place, DataLabel* label) {
   if (place.log_engine == "memory" || complete == *label) return {};
   const Status written = WriteDataLabel(place.dir, complete);
   if (!written.ok() && label->phase != Phase::kComplete) return written;
-  if (!written.ok()) {  // A full disk must not prevent reading the data.
+  // The label was already complete, so only warn: a full disk must not keep the node from reading
+  // its data.
+  if (!written.ok()) {
     KIWI_LOG(kWarn, "cannot record the path of the log in the data directory error=\"{}\"",
              written.ToString());
   }

@@ -51,10 +51,10 @@ struct DataLabel {
   raft::NodeId node_id = raft::kNoNode;
   std::string log_engine;
   std::string log_path;  // An absolute path, or empty for the default, <dir>/log.
-  // True if the node has lost data, and must not vote until a leader has caught it up.
+  // True if the node has lost data, and must not vote until it has caught up with a leader.
   bool repairing = false;
-  // The master keys that the log, the checkpoint and the log summary may need. A key is listed
-  // before its first use.
+  // The ids of the master keys that may be needed to decrypt the log, the checkpoint and the log
+  // summary. A key is added here before it is first used.
   std::vector<storage::KeyId> keys = {storage::kNoKey};
 
   bool Valid() const { return phase >= Phase::kBeginning && phase <= Phase::kQuarantining; }
@@ -74,8 +74,8 @@ struct DataPlace {
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
-// Locks the data directory for this server, and creates it if it is missing. Returns kBusy if
-// another server uses it.
+// Locks the data directory for this server, creating the directory if it is missing. Returns kBusy
+// if another server is using it.
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir);
 
 // Returns nullopt if there is no label. A kCorruption error names the file.
@@ -84,16 +84,16 @@ Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir);
 Status WriteDataLabel(const std::string& dir, const DataLabel& label);
 DataLabel NewDataLabel(const DataPlace& place);
 
-// Decides whether this node may open the data at `place`, by the table at the top of this file.
-// Labels new data, and adds the current key to the label. The caller must hold the directory's
-// lock. The engine `memory` gets no label file. Errors:
+// Decides whether this node may open the data at `place`, using the table at the top of this file.
+// Writes a label for new data, and adds the current encryption key's id to the label. With the
+// `memory` engine, no label file is written. The caller must hold the directory's lock. Errors:
 // - kConfig: the message says what is wrong, and what to do;
 // - kCorruption: the label or the default log folder is lost;
 // - kNotFound: the log folder is empty, but may just be unmounted.
 Result<DataLabel> ClaimData(const DataPlace& place);
-// Returns kConfig if place.keys lacks a key that the data need.
+// Returns kConfig if place.keys lacks a master key that is needed to decrypt the data.
 Status CheckKeys(const DataPlace& place, const DataLabel& label);
-// Returns kConfig if the configuration names another log folder than the one that was last used.
+// Returns kConfig if the configured log folder differs from the one that was last used.
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);
 // Returns an error unless `disk_id`, which was read from the opened log, equals the label's.
 Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk_id);
@@ -101,12 +101,12 @@ Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk
 // is not recreated. Also stores the log's path.
 Status CompleteDataLabel(const DataPlace& place, DataLabel* label);
 
-// Returns false for the names of lock files and of a file system's own entries.
+// Returns false for lock files, partially written files and the file system's own lost+found.
 bool IsDataFile(const std::string& name);
 // Returns true if the folder contains a data file at any depth, or cannot be read.
 bool HoldsFiles(const std::string& path);
-// Removes the label, all states in dir, and everything in log_path. Can be repeated after an
-// interruption.
+// Removes the label, all state directories in `dir`, and everything in `log_path`. Safe to repeat
+// after an interruption.
 Status RemoveData(const std::string& dir, const std::string& log_path);
 
 }  // namespace kiwi::datadir

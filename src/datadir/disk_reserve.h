@@ -16,25 +16,27 @@
 
 namespace kiwi::datadir {
 
-// Returns the size of the reserve for a log in `folder`: enough for two segments or a write buffer,
-// but at most an eighth of the disk.
+// Returns the size of the disk reserve for a log in `folder`: enough for two log segments or one
+// write buffer, but at most an eighth of the disk.
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 
-// Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.
+// Returns kNoSpace unless the disk that holds `folder` has room for a new log, which needs half the
+// size of a disk reserve.
 Status CheckFreeSpace(const std::string& folder);
 
-// Thread-safe. All methods may wait for the disk.
+// Thread-safe. All methods may block on disk I/O.
 class DiskReserve {
  public:
-  // Takes the reserve if there is room. `log` and `checkpoints` must outlive all calls.
+  // Allocates the reserved space if the disk has room. `log` and `checkpoints` must outlive all
+  // calls.
   DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
               raft::CheckpointScheduler* checkpoints);
 
   // Frees the reserved space, and makes the node refuse writes that add data. Call before the log
   // resumes after kNoSpace.
   void Release();
-  // Retakes the reserve if there is room. Call a few times a second while the log works. An error
-  // means that the log has failed.
+  // Allocates the reserved space again if the disk has room. Call this a few times a second while
+  // the log is healthy. An error means that the log has failed.
   Status Restore();
 
  private:

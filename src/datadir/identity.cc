@@ -52,7 +52,7 @@ Result<Identity> ReadIdentity(const std::string& dir,
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
-    // The token's commands are unreadable. Without first_commit, the node does not offer the
+    // The token's commands are unreadable. Clear first_commit, so that this node does not offer the
     // incomplete token to other nodes.
     identity.first_commit.reset();
   }
@@ -78,8 +78,9 @@ bool IsUninitialized(const DataPlace& place) {
 
 Status ClearForToken(const DataPlace& place, const Identity& identity) {
   const Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
-  // With neither a label nor a state there is nothing to clear. A log here must be another node's,
-  // because a label is written before its log and removed after it. ClaimData refuses such a log.
+  // If there is neither a label nor a state directory, there is nothing to clear. Any log here must
+  // belong to another node, because a label is written before its log and removed after it.
+  // ClaimData will refuse such a log.
   if (read.ok() && !*read && ListStateDirs(place.dir).empty()) return {};
   if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
   DataLabel label = NewDataLabel(place);
@@ -132,8 +133,8 @@ Result<std::string> StagedFile::Name(uint64_t feature_level) const {
                         DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
   const raft::Membership& origin = host.meta.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(origin.FeatureLevel(), feature_level));
-  // Name a clone by its Membership::generation, which Image::MakeClone derives from the data. The
-  // file's id would differ between nodes, because each writes its own file.
+  // For a clone, use its Membership::generation as the name, which Image::MakeClone derives from
+  // the data. The file id cannot be used: each node writes its own file, so the ids would differ.
   if (origin.cluster_id == 0) return fmt::format("{}{}", identity::kClonePrefix, origin.generation);
   return std::to_string(file->id());
 }

@@ -1,7 +1,9 @@
-// Files that record a disk's membership in a cluster. The identity file holds the
-// identity::JoinToken that admitted the disk, and whether a recovery has fenced it
-// (docs/formats.md, "Identity"). The staged file is a backup from which a cloned or recovered
-// cluster can start. The caller must hold the directory's lock to change anything.
+// The identity file and the staged file, which determine the cluster that a disk belongs to.
+//
+// The identity file holds the identity::JoinToken that admitted the disk, and records whether a
+// recovery has fenced the disk (docs/formats.md, "Identity"). The staged file is a backup from
+// which a cloned or recovered cluster can start. The caller must hold the directory's lock to
+// modify either file.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +29,8 @@ struct Identity {
   std::optional<identity::JoinToken> token;  // An uninitialized disk has none.
   raft::NodeId node_id = raft::kNoNode;
   raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the token was accepted.
-  bool pending = false;  // The next start must set up the data for the join token.
+  // The join token has not been carried out yet; the next start must set up the data for it.
+  bool pending = false;
   std::optional<raft::LogIndex> first_commit;  // The commit index when the generation began.
   uint64_t fenced_by = 0;                      // The generation that has fenced this disk, or 0.
 
@@ -41,16 +44,16 @@ struct Identity {
   bool operator==(const Identity&) const = default;
 };
 
-// Returns the identity with which `node` restarts to become a member through `token`. Requires that
-// identity::FindReservation finds the node in the join token.
+// Returns the identity that `node` must restart with in order to join through `token`. The token
+// must include the node, as determined by identity::FindReservation.
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::JoinToken& token);
 
-// Returns an empty identity if there is no file. A kCorruption error names the file. Without
-// `keys`, JoinToken::commands is empty.
+// Reads the identity file, or returns an empty identity if there is none. A kCorruption error names
+// the file. If `keys` is null, JoinToken::commands is left empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
-// Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and
+// Writes the identity file. JoinToken::commands is encrypted, because it contains ACL users and
 // functions. Durable on return. After a crash, either the old or the new file exists.
 Status WriteIdentity(
     const std::string& dir, Identity identity,
@@ -58,23 +61,24 @@ Status WriteIdentity(
 
 // Returns true if there is no data label, no state directory and no log at `place`.
 bool IsUninitialized(const DataPlace& place);
-// Empties `place` before a start carries out a pending identity::JoinToken. Data whose disk id
-// differs from identity.disk are moved to quarantine (repair.h). Can be repeated after an
-// interruption.
+// Removes the existing data at `place`, so that a pending identity::JoinToken can be carried out at
+// startup. Data whose disk id differs from identity.disk are moved to quarantine instead
+// (repair.h). Safe to repeat after an interruption.
 Status ClearForToken(const DataPlace& place, const Identity& identity);
 
-// A backup that waits in the data directory to become the data of a cloned or recovered cluster
-// (JoinToken::staged). Not thread-safe. All methods wait for the disk.
+// A backup that is stored in the data directory until a cloned or recovered cluster starts from it
+// (JoinToken::staged). Not thread-safe. All methods block on disk I/O.
 class StagedFile {
  public:
   StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);
 
   const std::string& path() const { return path_; }
-  // Returns the folder in which a restore builds the file. If it exists and the file does not, the
-  // restore was interrupted, and the node refuses to start.
+  // Returns the temporary folder in which a restore builds the staged file. If this folder exists
+  // but the file does not, the restore was interrupted, and the node refuses to start.
   std::string workplace() const { return path_ + storage::kPartialSuffix; }
-  // Returns an id of the file's contents for NodeView::staged, or an empty string if there is no
-  // file. Fails if this build or these keys cannot read the file.
+  // Returns an id that identifies the file's contents, for NodeView::staged, or an empty string if
+  // there is no file. Fails if the file cannot be read by this build or with the current encryption
+  // keys.
   Result<std::string> Name(uint64_t feature_level) const;
   // Appends a piece. `offset` must be the size written so far, or 0 to begin a new file. An empty
   // piece completes the file and verifies all its blocks.
@@ -88,8 +92,8 @@ class StagedFile {
   // Copies the staged file into `files`, where it becomes the checkpoint.
   Status CopyTo(storage::Files& files) const;
   Status Remove();
-  // Opens the staged file's folder with encryption applied. A keyspace::Checkpointer may also write
-  // to it.
+  // Opens the staged file's folder so that reads are decrypted and writes are encrypted. A
+  // keyspace::Checkpointer may write through the result.
   Result<std::unique_ptr<storage::Files>> OpenDecrypted() const;
 
  private:

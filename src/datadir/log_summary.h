@@ -1,13 +1,13 @@
-// Two small files that reveal a Raft log which has silently lost its newest entries
+// Two small files that let a node detect that its Raft log has silently lost its newest entries
 // (docs/formats.md).
 //
 // The log summary records, outside the log, how far the log has reached and who the members are. It
 // also tells a node with a damaged log where its peers are. It lags the log by a few seconds.
 //
 // The run mark (UncleanShutdownMarker) is needed when raft.fsync is `everysec` or `no`. The latest
-// writes are then only in the page cache: they survive a crash of the process, but not of the
-// machine. So such a node stores the machine's boot id in the mark, and clears it when it stops
-// with everything on disk. A start that finds another boot id there knows that writes may be lost.
+// writes are then only in the page cache, so they survive a process crash, but not a machine crash.
+// Such a node stores the machine's boot id in the mark, and clears it on a clean shutdown. If the
+// node finds a different boot id there at startup, it knows that writes may have been lost.
 #pragma once
 
 #include <cstdint>
@@ -30,8 +30,8 @@ struct LogSummary {
   uint64_t disk_id = 0;        // Identifies the log.
   raft::LogIndex durable = 0;  // The last entry known to be committed and durable.
   raft::Membership membership;
-  // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost
-  // its data authenticates clients with them.
+  // The ACL users (encoded by commands::EncodeUsers, then encrypted by storage::SealText), or
+  // empty. A node that has lost its data uses them to authenticate clients.
   std::string users;
   // The applied index at which `users` was captured. Unlike `durable`, it is not reset by a repair.
   raft::LogIndex users_index = 0;
@@ -50,7 +50,8 @@ Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t disk_id);
 // Durable on return. After a crash, either the old or the new summary exists.
 Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 
-// Returns kCorruption if the log in `log_path`, which ends at `last`, has lost entries.
+// Returns kCorruption if the summary shows that the log has lost entries. `last` is the last index
+// of the log in `log_path`.
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last);
 
 // Returns `remembered` if it has a higher index than `stored` and the same generation, and
@@ -64,9 +65,11 @@ const raft::Membership& NewerMembership(const raft::Membership& stored,
 inline constexpr char kShutdownMarkerFileName[] = "run-mark";
 
 struct ShutdownMarkerState {
-  bool running = false;              // Some writes may not be on disk.
-  bool log_maybe_truncated = false;  // Writes may be lost, and are not yet restored.
-  std::string boot_id;               // The machine's boot id, while `running`.
+  // Set while a node runs with raft.fsync other than `always`; cleared on a clean shutdown.
+  bool running = false;
+  // Set if a machine crash may have lost log writes; cleared once they have been restored.
+  bool log_maybe_truncated = false;
+  std::string boot_id;  // The machine's boot id. Set only while `running` is true.
 
   static auto Fields(auto& s) { return std::tie(s.running, s.log_maybe_truncated, s.boot_id); }
   bool operator==(const ShutdownMarkerState&) const = default;
@@ -83,9 +86,10 @@ Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
 // Not thread-safe.
 class UncleanShutdownMarker {
  public:
-  // Reads the previous run's marker file, and marks this run as running if it is `lax` (raft.fsync
-  // is not always). Call under the directory's lock, before the first write. A malformed file
-  // counts as lost writes. On a full disk, Begin succeeds, and leaves writing the file to Flush.
+  // Reads the previous run's marker file. If `lax` is true (raft.fsync is not `always`), also marks
+  // this run as running. Call this with the directory locked, before the first log write. A
+  // malformed file is treated as if writes were lost. If the disk is full, Begin still succeeds,
+  // and Flush must write the file later.
   static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
                                              const std::string& boot_id);
 
@@ -95,9 +99,9 @@ class UncleanShutdownMarker {
 
   bool running() const { return state_.running; }
   bool log_maybe_truncated() const { return state_.log_maybe_truncated; }
-  // Records that the lost writes are restored and on disk.
+  // Records that any lost log writes have been restored and are on disk.
   Status MarkLogComplete();
-  // Records that the run ends with the whole log on disk.
+  // Records a clean shutdown, with the whole log on disk.
   Status End();
 
  private:

@@ -16,10 +16,11 @@ namespace {
 constexpr uint64_t kSegmentBytesMin = 1 << 20;
 constexpr uint64_t kSegmentBytesMax = 16 << 20;
 constexpr uint64_t kSegmentsPerCheckpoint = 4;
-// The disk reserve holds this many segments. A log that resumes on a full disk takes two, and a
-// checkpoint the rest.
+// The size of the disk reserve, in log segments. After the disk has filled up, the log needs two of
+// them to resume, and a checkpoint uses the rest.
 constexpr uint64_t kSegmentsPerReserve = 4;
-// A checkpoint is written and read in order, so its database needs little memory.
+// Checkpoints are written and read sequentially, so the database that stores them needs little
+// memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
 
@@ -61,7 +62,8 @@ StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id) {
   backend.name = options.log_engine;
   backend.write_buffer_bytes = kStateBufferBytes;
   backend.block_cache_bytes = kStateCacheBytes;
-  backend.max_open_files = options.max_open_files / 2;  // A state holds two checkpoints at times.
+  // Use half the limit, because a state directory sometimes holds two checkpoints.
+  backend.max_open_files = options.max_open_files / 2;
   backend.background_threads = options.background_threads;
   return state;
 }

@@ -26,7 +26,7 @@ struct DataPlace;
 struct StateOptions;
 
 struct ScrubOptions {
-  uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
+  uint64_t bytes_per_second = 4 << 20;  // The scrubber's read rate. 0 disables periodic scrubbing.
   int64_t interval_ms = 60'000;         // The pause before each pass.
 };
 
@@ -55,12 +55,13 @@ struct DataDirOptions {
   raft::NodeOptions node;
 };
 
-// Returns the configuration options for DataDirOptions, except for `keyspace` and `node`, which
-// define their own.
+// Returns the configuration table rows for DataDirOptions. The `keyspace` and `node` members are
+// not included, because they define their own rows.
 config::Rows DataDirRows(DataDirOptions& o);
 config::Rows KeySourceRows(storage::KeySource& o);
 
-// The options of the directory's parts, derived from DataDirOptions.
+// These functions derive the options for the log, the state store and the data label from
+// DataDirOptions.
 raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options);
 StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id);
 DataPlace PlaceOf(const DataDirOptions& options);

@@ -25,7 +25,7 @@ std::vector<std::string> DataFilesIn(const std::string& folder) {
   return names;
 }
 
-// Returns the numbers of the folders in the quarantine, ascending.
+// Returns the numbers of the quarantine folders, in ascending order.
 std::vector<uint64_t> QuarantineNumbers(const std::string& dir) {
   std::vector<uint64_t> numbers;
   for (const std::string& name : storage::NamesIn(dir + "/" + kQuarantineDir)) {
@@ -41,9 +41,9 @@ std::string QuarantinePath(const std::string& dir, uint64_t number) {
   return fmt::format("{}/{}/{}", dir, kQuarantineDir, number);
 }
 
-// Removes the earlier quarantine folders and creates the next. Pass `keep_oldest` while a repair is
-// unfinished: the oldest folder then holds the only local copy of what the node had acknowledged
-// before the damage.
+// Removes the earlier quarantine folders, and creates a new one. Set `keep_oldest` while a repair
+// is unfinished, because the oldest folder then holds the only local copy of the writes that the
+// node acknowledged before the damage.
 Status CreateQuarantine(const std::string& dir, bool keep_oldest, std::string_view reason) {
   const std::vector<uint64_t> numbers = QuarantineNumbers(dir);
   for (size_t i = keep_oldest ? 1 : 0; i < numbers.size(); ++i) {

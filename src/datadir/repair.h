@@ -29,8 +29,8 @@ struct Damage {
   raft::Membership membership;  // The newest membership that this node knows.
 };
 
-// Starts to quarantine a member's data, and returns true; the caller then opens the directory
-// again. Returns false, and changes nothing, if no peer can repair the damage.
+// Starts to quarantine a member's data, and returns true; the caller must then reopen the
+// directory. Returns false, and changes nothing, if no peer can repair the damage.
 Result<bool> BeginRepair(const DataPlace& place, const Damage& damage);
 
 // Returns `membership` without its voter and learner lists. A node with such a membership waits for
@@ -40,7 +40,8 @@ raft::Membership WithoutRoles(const raft::Membership& membership);
 // Creates the next quarantine folder, saves `reason` in it, and stores the label with the phase
 // kQuarantining.
 Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label);
-// Moves the log and all states into the newest quarantine folder. They must not be open.
+// Moves the log and all state directories into the newest quarantine folder. None of them may be
+// open.
 Status MoveToQuarantine(const DataPlace& place);
 // If the label's phase is kQuarantining, calls MoveToQuarantine and advances the phase to
 // kBeginning.
@@ -49,7 +50,7 @@ Status FinishQuarantine(const DataPlace& place, DataLabel* label);
 // Returns the quarantine folder with the data that the node had before its current repair began.
 std::string OldestQuarantine(const std::string& dir);
 
-// Reads all files in the folder. Returns kCorruption if the disk cannot return one of them.
+// Reads every file in the folder, and returns kCorruption if one of them is unreadable.
 Status FindUnreadableFile(const std::string& folder);
 
 }  // namespace kiwi::datadir

@@ -17,7 +17,8 @@ using std::chrono::milliseconds;
 
 constexpr milliseconds kLookInterval{100};
 constexpr milliseconds kSummaryInterval{5000};
-constexpr milliseconds kIdleSummaryInterval{1000};  // Applies while nothing is written.
+// Replaces kSummaryInterval while the log is idle.
+constexpr milliseconds kIdleSummaryInterval{1000};
 // After n failures of Heal, the scrubber waits min(n, kHealPausesMax) * kHealPause.
 constexpr milliseconds kHealPause{500};
 constexpr int kHealPausesMax = 120;
@@ -99,8 +100,9 @@ void Scrubber::UpdateSummary(bool now) {
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
-  // Do not update the summary while the log may have lost entries, because the users in memory may
-  // then be older than the stored ones. `durable` and the users always advance together.
+  // Do not update the summary while the log may have lost entries, because the ACL users in memory
+  // may then be older than those in the summary. `durable` and the users are always updated
+  // together.
   if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
     if (!users.ok()) return;
@@ -111,8 +113,8 @@ void Scrubber::UpdateSummary(bool now) {
     next.users_term = term;
   }
   if (next == summary_ || !parts_.check_folders().ok()) return;
-  // Ignore a failed write: the summary only lags further, and the log reports a failing disk
-  // itself.
+  // Ignore a failed write. The summary merely falls further behind, and a failing disk will be
+  // reported by the log.
   if (WriteLogSummary(parts_.dir, next).ok()) summary_ = std::move(next);
 }
 
@@ -145,7 +147,8 @@ Status Scrubber::Pace(uint64_t bytes) {
 }
 
 void Scrubber::Scrub() {
-  // Skip the pass while the log has failed, because DurableLog::Resume will reread it anyway.
+  // Skip scrubbing while the log is in a failed state, because DurableLog::Resume will reread it
+  // anyway.
   if (parts_.node->storage_failed()) return;
   ScrubSmallFiles();
   Report(parts_.log->Verify([this](uint64_t bytes) { return Pace(bytes); }), &log_damaged_);
@@ -179,7 +182,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
     // Stop reading a checkpoint that has been replaced, because the open file would keep its disk
     // space in use.
     if (thread_.stopping() || replaced()) return PassAborted();
-    // Read at full speed once a peer or a backup is using this checkpoint.
+    // Verify at full speed once this checkpoint is being sent to a peer or a backup.
     paced = paced && !parts_.snapshots->TakeOffered();
     return paced ? Pace(bytes) : Status();
   });
@@ -218,7 +221,7 @@ void Scrubber::OnHealFailed(const Status& status) {
   KIWI_LOG(kError, "cannot replace the damaged files yet error=\"{}\"", status.ToString());
   ++failed_heals_;
   // A restart discards the data in memory, which may be the only good copy. So restart only if
-  // another node leads.
+  // another node is the leader.
   const bool follows = node.leader() != raft::kNoNode && !node.is_leader();
   if (failed_heals_ >= kHealsBeforeRestart && follows && status.code() != StatusCode::kNoSpace &&
       parts_.check_folders().ok() && restart_) {

@@ -31,12 +31,12 @@ namespace kiwi::datadir {
 // file is damaged or missing. `pace` works as in DurableLog::Verify.
 Status VerifyCheckpoint(const storage::Files& files, raft::DurableLog::Pace pace);
 
-// Rewrites the log entries that follow the last checkpoint (DurableLog::Renew). Writes wait
-// meanwhile.
+// Rewrites the log entries that follow the last checkpoint (DurableLog::Renew). Log writes are
+// blocked meanwhile.
 Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots,
                 raft::LogIndex drop_max = raft::kNoLimit);
 
-// One thread calls Start and Stop.
+// Start and Stop must be called from the same thread.
 class Scrubber {
  public:
   // The pointers must outlive the scrubber.
@@ -48,7 +48,7 @@ class Scrubber {
     // Returns an error while a data folder is unmounted or replaced. Read errors then do not count
     // as damage.
     std::function<Status()> check_folders;
-    // Returns the unencrypted LogSummary::users. May block.
+    // Returns the encoded ACL users for LogSummary::users, before encryption. May block.
     std::function<std::string()> encode_users;
     std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   };
@@ -58,9 +58,9 @@ class Scrubber {
 
   // Call after the node has started. `restart` asks the process to restart, and must not block.
   Status Start(std::function<void()> restart);
-  // Ends the thread, which first updates the log summary.
+  // Stops the scrubber thread, which updates the log summary one last time.
   void Stop() { thread_.Stop(); }
-  // Rewrites the log summary, with its users encrypted under the current key. Thread-safe.
+  // Rewrites the log summary, encrypting its ACL users with the current key. Thread-safe.
   Status ResealSummary() KIWI_EXCLUDES(summary_mu_);
 
  private:
@@ -73,15 +73,15 @@ class Scrubber {
   bool Sleep(Time::duration duration);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
-  // Sleeps long enough to hold the reading of `bytes` to the configured rate. Returns kAborted if
-  // the pass must end.
+  // Sleeps long enough after reading `bytes` to keep the scrubber within its configured rate.
+  // Returns kAborted if the current pass must stop.
   Status Pace(uint64_t bytes);
   // Returns true if the node has found corruption while reading the log.
   bool LogReadFailed() const;
   void Scrub();
   void ScrubSmallFiles() KIWI_EXCLUDES(summary_mu_);
   void ScrubCheckpoint(bool paced);
-  // Sets *damaged, and logs once, if `status` is kCorruption.
+  // If `status` is kCorruption, sets *damaged, and logs the damage once.
   void Report(const Status& status, bool* damaged);
   Status Heal();
   void OnHealFailed(const Status& status);

@@ -1,6 +1,6 @@
-// Reads and writes the small files of a data directory. Each consists of a magic text, a format
-// version, a body and a checksum, and is replaced atomically. A file that a node cannot do without
-// is mirrored: it has a second copy, so that it survives damage to either.
+// Reads and writes the small files in a data directory. Each file consists of a magic string, a
+// format version, a body and a checksum, and is replaced atomically. Essential files are mirrored:
+// they are stored twice, so that damage to one copy is harmless.
 //
 // All functions are thread-safe. The caller must hold the directory's lock to write.
 #pragma once
@@ -27,7 +27,8 @@ Result<std::optional<std::string>> ReadMirrored(const std::string& path);
 // Both copies are durable on return. After a crash, ReadMirrored finds the old or the new bytes.
 Status WriteMirrored(const std::string& path, std::string_view bytes);
 Status RemoveMirrored(const std::string& path);
-// Rewrites a copy that is damaged, missing or outdated from the other one. Returns true if it did.
+// If one copy is damaged, missing or outdated, rewrites it from the other. Returns true if a copy
+// was rewritten.
 Result<bool> RestoreMirrored(const std::string& path);
 
 struct SmallFileFormat {

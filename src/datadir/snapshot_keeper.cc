@@ -156,7 +156,7 @@ Result<std::unique_ptr<raft::SnapshotStage>> SnapshotKeeper::StageSnapshot() {
   const std::string name = NewStateDirName();
   Result<std::shared_ptr<StateStore>> store = StateStore::Open(options_.state, name);
   if (!store.ok()) {
-    // Remove the new directory, because each of the sender's many retries would leave another one.
+    // Remove the new directory. Otherwise each of the sender's many retries would leave one behind.
     if (!options_.state.in_memory) (void)RemoveStateDir(options_.state.data_dir, name);
     staging_.store(false);
     return store.status().WithContext("cannot stage a snapshot");
@@ -190,9 +190,9 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
 }
 
 // Restarts the process after a snapshot has failed to load. The node cannot continue, because the
-// old keyspace is gone and the log refers to the snapshot. After a transient error, the restart
-// loads the snapshot again. A corrupt checkpoint is renamed first, so that the restart finds
-// damage, which the leader repairs.
+// old keyspace is gone and the log already refers to the snapshot. If the error was transient, the
+// restarted node loads the snapshot again. If the checkpoint is corrupt, it is renamed first, so
+// that the restarted node detects damage and is repaired by the leader.
 void SnapshotKeeper::RestartUnloaded(StateStore& store, const Status& error) const {
   KIWI_LOG(kError, "cannot load a snapshot that has passed its check state={} error=\"{}\"",
            store.name(), error.ToString());

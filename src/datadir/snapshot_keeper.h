@@ -23,19 +23,22 @@ struct SnapshotKeeperOptions {
   StateOptions state;
   keyspace::KeyspaceOptions keyspace;
   int load_threads = 2;
-  // Restarts the process at once, as after a crash. If unset, the process aborts instead.
+  // Restarts the process immediately, without a clean shutdown. If unset, the process aborts
+  // instead.
   std::function<void()> restart_now;
 };
 
-// Thread-safe. Must outlive the SnapshotReader and SnapshotStage objects that it returns, each of
-// which belongs to one thread at a time.
+// Thread-safe. Must outlive the SnapshotReader and SnapshotStage objects that it returns. Each of
+// those objects may be used by only one thread at a time.
 class SnapshotKeeper {
  public:
-  // The keyspace and its checkpointer, which uses the store's files, must outlive the keeper.
+  // `checkpointer` and its keyspace must outlive the keeper. The checkpointer uses the files of
+  // `store`.
   SnapshotKeeper(SnapshotKeeperOptions options, std::shared_ptr<StateStore> store,
                  keyspace::Checkpointer* checkpointer);
 
-  // The last checkpoint, opened. Holding `store` keeps its directory from being removed.
+  // An open handle to the latest checkpoint. Holding `store` keeps its directory from being
+  // removed.
   struct Checkpoint {
     std::shared_ptr<StateStore> store;
     std::unique_ptr<keyspace::CheckpointFile> file;
@@ -49,27 +52,29 @@ class SnapshotKeeper {
   Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes);
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot();
   Status InstallSnapshot(raft::SnapshotStage& stage);
-  // Makes running and later calls of SnapshotStage::Finish return kAborted soon. Call at shutdown.
+  // Makes current and future calls of SnapshotStage::Finish return kAborted promptly. Call this at
+  // shutdown.
   void CancelStaging() { cancelled_.store(true); }
   // Returns true while a SnapshotStage from StageSnapshot exists, that is, while a snapshot is
   // being received.
   bool staging() const { return staging_.load(); }
-  // Works like OpenSnapshot, but returns the stored bytes, which may be encrypted. A snapshot is
-  // always decrypted first, because its receiver has keys of its own.
+  // Like OpenSnapshot, but returns the bytes as stored, so they may be encrypted. OpenSnapshot
+  // always decrypts them, because the receiving node has its own encryption keys.
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Data are disputed if they differ from a peer's and it is unknown which copy is correct.
-  // OpenCheckpoint then succeeds although the state is marked as diverged, so that a backup can be
-  // taken. Such data must not be sent to peers.
+  // Marks the data as disputed, meaning that they differ from a peer's and it is unknown which copy
+  // is correct. OpenCheckpoint then succeeds although the state is marked as diverged, so that a
+  // backup can be taken. Disputed data must not be sent to peers.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
   uint64_t disk_bytes() const { return store()->disk_bytes(); }  // The size of the checkpoint.
   // See StateStore::CheckFolder.
   Status CheckFolder() const KIWI_EXCLUDES(mu_);
-  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The
-  // scrubber then verifies its blocks at once, because the sender does not.
+  // Returns true if the checkpoint has been opened for a peer or a backup since the last call. The
+  // scrubber then verifies the checkpoint immediately, because the code that sends it does not
+  // verify its blocks.
   bool TakeOffered() { return offered_.exchange(false); }
 
  private:

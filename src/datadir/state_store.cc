@@ -121,8 +121,8 @@ Result<std::string> StateStore::KeepEvidence() const {
   const std::string state = dir + name_ + "/";
   const std::string link = dir + kEvidenceName;
   KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(options_.data_dir, nullptr));
-  // If a storage backend holds the checkpoint, the file only names a database folder, which must be
-  // linked too.
+  // With a storage backend, the checkpoint file holds only the name of a database folder, so that
+  // folder must be linked too.
   const auto database = [&files] {
     const Result<std::string> folder = storage::DatabaseFolderOf(*files, kEvidenceName);
     return folder.ok() ? *folder : std::string();
@@ -147,8 +147,8 @@ uint64_t StateStore::disk_bytes() const {
 Status StateStore::RestoreFolder() const {
   const std::string path = options_.data_dir + "/" + name_;
   if (storage::IsDirectory(path)) return {};
-  // Never recreate the data directory itself: a later start would mistake the empty one for that of
-  // a new node.
+  // Never recreate the data directory itself. On its next start, the server would find it empty and
+  // take itself for a new node.
   if (!storage::IsDirectory(options_.data_dir))
     return {StatusCode::kIo, options_.data_dir + " is missing"};
   return storage::CreateDirectories(path);

@@ -49,8 +49,8 @@ inline constexpr char kFirstStateDir[] = "state";
 inline constexpr char kDivergedName[] = "diverged";
 
 std::string NewStateDirName();
-// True for `state`, and for `state-` with 16 hex digits. No other directory is opened or removed as
-// a state.
+// Returns true for `state`, and for `state-` followed by 16 hex digits. Directories with other
+// names are never opened or removed as state directories.
 bool IsStateDirName(const std::string& name);
 // Returns the existing state directories, sorted.
 std::vector<std::string> ListStateDirs(const std::string& data_dir);
@@ -60,15 +60,15 @@ struct StateOptions {
   std::string data_dir;
   bool in_memory = false;                         // Nothing is stored on disk.
   storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the store.
-  // The engine that stores the checkpoints, or nullopt for plain files. The store sets its path and
-  // fault_fs.
+  // The storage engine for checkpoints, or nullopt for plain files. StateStore fills in the
+  // engine's path and fault_fs.
   std::optional<storage::BackendOptions> backend = std::nullopt;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   uint64_t owner = 0;  // The disk id, to which encrypted files are bound.
 };
 
-// One state directory. Shared by the owner of the checkpointer and by snapshots that are being
-// sent, and closed when the last of them releases it.
+// One state directory. The checkpointer's owner and any outgoing snapshots share this object, and
+// the directory is closed when the last of them releases it.
 class StateStore {
  public:
   static Result<std::shared_ptr<StateStore>> Open(const StateOptions& options,
@@ -88,18 +88,18 @@ class StateStore {
   const std::string& name() const { return name_; }
   // Checks that the folder still exists. Thread-safe; may wait for the disk.
   Status CheckFolder() const { return watch_->Check(); }
-  // Removes the directory when the store closes. Thread-safe.
+  // Marks the directory for removal when the store is closed. Thread-safe.
   void Retire() { retired_.store(true); }
 
-  // The diverged mark says that this state differs from the cluster's. It is a file in the state's
-  // directory, so it disappears when a snapshot replaces the state. These methods are thread-safe;
-  // SyncDiverged and KeepEvidence wait for the disk.
+  // The diverged mark says that this state differs from the cluster's. It is a file in the state
+  // directory, so it disappears when a snapshot replaces the state. The methods in this group are
+  // thread-safe; SyncDiverged and KeepEvidence block on disk I/O.
   bool diverged() const { return diverged_.load(); }
   void SetDiverged(bool on) { diverged_.store(on); }
   // Creates or removes the file kDivergedName, to match diverged().
   Status SyncDiverged() KIWI_EXCLUDES(mark_mu_);
-  // Preserves a diverged checkpoint for analysis by hard-linking it into the data directory, where
-  // it replaces any earlier one. Returns the link's path.
+  // Preserves a diverged checkpoint for analysis by hard-linking it into the data directory,
+  // replacing any checkpoint preserved earlier. Returns the link's path.
   Result<std::string> KeepEvidence() const;
 
  private:
@@ -111,7 +111,7 @@ class StateStore {
   std::atomic<bool> retired_{false};
   std::atomic<bool> diverged_{false};
   Mutex mark_mu_;                           // Serialises SyncDiverged.
-  std::shared_ptr<storage::Files> stored_;  // The files underneath files_, not decrypted.
+  std::shared_ptr<storage::Files> stored_;  // The raw files beneath the encryption layer of files_.
   std::unique_ptr<storage::Files> files_;
   std::optional<storage::FolderWatch> watch_;
 };

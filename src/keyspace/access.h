@@ -1,5 +1,6 @@
-// A key's last access time and access frequency, in 32 bits of its object. Used by eviction, OBJECT
-// IDLETIME and OBJECT FREQ. Not replicated: each node records the accesses that it sees.
+// A key's last access time and access frequency, packed into 32 bits of its Object. Used by
+// eviction, OBJECT IDLETIME and OBJECT FREQ. Not replicated: each node records the accesses that it
+// sees.
 #pragma once
 
 #include <algorithm>
@@ -17,7 +18,7 @@ struct FrequencyScale {
 
 class Access {
  public:
-  // A new key starts above 0, so that it is not evicted first.
+  // The LFU counter of a new key. It is above 0 so that new keys are not the first to be evicted.
   static constexpr uint8_t kNewFrequency = 5;
 
   Access() = default;  // an unknown access time
@@ -58,13 +59,14 @@ class Access {
     return Access(now_s, frequency);
   }
 
-  // Returns the state after one more use, for the lrfu eviction policies. They count up to seven
-  // uses in the bits of the LFU counter, and after the first use at most one per second.
+  // Returns the Access after one more use, for the lrfu eviction policies. These policies store a
+  // use count of up to seven in the bits of the LFU counter. After the first use, at most one use
+  // per second is counted.
   Access Used(uint32_t now_s) const {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));
   }
-  // Returns the idle time divided by a weight that grows with the uses, in an arbitrary unit.
+  // Returns the idle time, in an arbitrary unit, divided by a weight that grows with the use count.
   uint64_t WeightedIdle(uint32_t now_s) const {
     const uint64_t weight = uses() == 0 ? 1 : 2 + 2 * static_cast<uint64_t>(uses());
     return (uint64_t{IdleSeconds(now_s)} + 1) * 1024 / weight;

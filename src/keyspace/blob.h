@@ -1,5 +1,5 @@
-// A long byte string stored outside its object: a string value, or a packed block that is too large
-// to be inline.
+// A Blob is a long byte string that is stored outside its Object. It holds a string value, or a
+// packed collection that is too large to be stored inline.
 #pragma once
 
 #include <atomic>
@@ -31,7 +31,8 @@ class Blob final : public PiecedBody {
     return data_;
   }
   // Returns compute(bytes()), and caches the result until the bytes change. Used only for the
-  // cardinality of a HyperLogLog. Requires the blob's stripe lock, at least shared.
+  // cardinality of a HyperLogLog. The caller must hold the blob's stripe lock, in shared or
+  // exclusive mode.
   std::optional<int64_t> Memoize(
       FunctionRef<std::optional<int64_t>(std::string_view)> compute) const;
 

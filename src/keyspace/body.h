@@ -1,4 +1,4 @@
-// Bodies: values that are stored outside their object, because they are large or change in parts.
+// A Body is a value that is stored outside its Object, because it is large or is updated piecemeal.
 #pragma once
 
 #include <atomic>
@@ -23,8 +23,8 @@ using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 class ValueImage {
  public:
   virtual ~ValueImage() = default;
-  // Writes what Body::Save would have written when the image was taken. The caller must not hold a
-  // stripe lock, because this may briefly take the value's.
+  // Writes what Body::Save would have written when the image was taken. The caller must not hold
+  // any stripe lock, because this method may briefly lock the value's stripe.
   virtual void Save(ValueSink& out) = 0;
 };
 
@@ -38,9 +38,9 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // Returns the stripe whose lock guards the body. RENAME may move the body to another stripe, but
-  // locks both exclusively to do so. The result is therefore stable while the caller holds that
-  // stripe.
+  // Returns the stripe whose lock guards the body. The result is stable while the caller holds that
+  // lock: RENAME may move the body to another stripe, but must lock both stripes exclusively to do
+  // so.
   int home() const { return home_.load(std::memory_order_acquire); }
   void set_home(int stripe) {
     home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
@@ -55,9 +55,9 @@ class Body {
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
-  // Passes a few dozen allocations to `move`, starting at element `first`. Returns the element to
-  // continue from, or 0 at the end. The stripe must be held exclusively, and the body must not be
-  // shared.
+  // Calls `move` on a few dozen of the body's heap blocks, starting at element `first`. Returns the
+  // element to continue from, or 0 at the end. The caller must hold the stripe lock exclusively,
+  // and there must be no other reference to the body.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
   // Looking up an element takes several dependent cache misses, so call Prefetch once for each step
@@ -68,14 +68,16 @@ class Body {
 
   // --- checkpoints; the stripe is held, at least shared ---
 
-  // Writes the form that the type's load function (types/type.h) reads.
+  // Serialises the value in the format that TypeSpec::load (types/type.h) reads.
   virtual void Save(ValueSink& out) const = 0;
-  // Returns an image that can be saved later, without the lock. The keyspace must outlive it.
+  // Returns a point-in-time image that can be saved later, without the stripe lock. The keyspace
+  // must outlive the image.
   virtual std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) = 0;
 
   bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
   void Ref() { refs_.fetch_add(1, std::memory_order_relaxed); }
-  // Returns true if that was the last reference. The caller must then delete the body.
+  // Drops one reference. Returns true if it was the last, in which case the caller must delete the
+  // body.
   [[nodiscard]] bool Unref() { return refs_.fetch_sub(1, std::memory_order_acq_rel) == 1; }
 
  private:
@@ -113,7 +115,7 @@ class PiecedBody : public Body {
   virtual std::unique_ptr<PieceImage> Freeze(size_t piece) const = 0;
 
  protected:
-  // Call before a piece is changed or removed, with the stripe held exclusively.
+  // Call before a piece is changed or removed, with the stripe lock held exclusively.
   void PieceChanging(size_t piece) {
     if (cursors_ != nullptr) [[unlikely]]
       NotifyCursors(piece);

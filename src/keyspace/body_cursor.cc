@@ -34,8 +34,8 @@ BodyCursor::~BodyCursor() {
     while (*link != this) link = &(*link)->next_cursor_;
     *link = next_cursor_;
   });
-  // If the key is gone, this cursor may hold the last reference. The body is then freed in the
-  // background.
+  // If the key was deleted or overwritten, this cursor may hold the last reference to the body. In
+  // that case, free the body in the background.
   if (body_.Unref()) impl.lazy_free.Discard(std::shared_ptr<Body>(&body_));
 }
 

@@ -1,10 +1,11 @@
-// Cursors that read one large value as of one moment, while holding its stripe for only a few
-// pieces at a time.
+// Cursors that read a point-in-time view of one large value, while holding its stripe lock for only
+// a few pieces at a time.
 //
 // A body notifies its cursors before it changes or removes a piece. A cursor that has not reached
-// that piece keeps an image of it, at most once, so its memory is bounded by the original value. If
-// the key is deleted or overwritten, the cursor keeps the body alive, and the body no longer
-// changes. If RENAME moves the body to another stripe, the cursor follows.
+// that piece yet saves an image of it. Each piece is saved at most once, so a cursor's memory is
+// bounded by the size of the original value. If the key is deleted or overwritten, the cursor keeps
+// the body alive, and the body no longer changes. If RENAME moves the body to another stripe, the
+// cursor follows.
 #pragma once
 
 #include <cstddef>
@@ -21,18 +22,19 @@
 
 namespace kiwi::keyspace {
 
-// A cursor belongs to one thread. That thread holds the body's stripe while it constructs the
-// cursor, and must hold no stripe when it uses or destroys it.
+// A cursor belongs to one thread. That thread must hold the body's stripe lock while it constructs
+// the cursor, and must hold no stripe lock when it uses or destroys the cursor.
 class BodyCursor {
  public:
-  // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's
-  // stripe during this call. The keyspace outlives the cursor.
+  // Creates a cursor over the pieces [begin, end), or up to the last piece if the body is shorter.
+  // The caller must hold the body's stripe lock. The keyspace must outlive the cursor.
   BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
-  ~BodyCursor();  // Briefly takes the body's stripe, shared.
+  ~BodyCursor();  // Briefly locks the body's stripe in shared mode.
   BodyCursor(const BodyCursor&) = delete;
   BodyCursor& operator=(const BodyCursor&) = delete;
 
-  // Called by the applier before the change, with the body's stripe held exclusively.
+  // Called by the applier just before it changes or removes `piece`, with the body's stripe lock
+  // held exclusively.
   void PieceChanging(size_t piece);
 
  protected:
@@ -47,19 +49,20 @@ class BodyCursor {
   void Held(FunctionRef<void()> run);
 
   Keyspace& keyspace_;
-  PiecedBody& body_;  // The cursor holds a reference.
-  // Guarded by the body's stripe, as is the body's list of cursors.
+  PiecedBody& body_;  // The cursor owns one count of the body's reference counter.
+  // Guarded by the body's stripe lock, as is the body's list of cursors.
   size_t next_;
   const size_t end_;
-  std::map<size_t, std::unique_ptr<PieceImage>> kept_;  // changed pieces, from next_ on
-  BodyCursor* next_cursor_;                             // next cursor of the same body
+  // Saved images of the pieces that changed before the cursor reached them.
+  std::map<size_t, std::unique_ptr<PieceImage>> kept_;
+  BodyCursor* next_cursor_;  // next cursor of the same body
 };
 
 // Reads a byte range of a Blob.
 class BlobCursor final : public BodyCursor {
  public:
   BlobCursor(Keyspace& keyspace, Blob& blob, size_t offset, size_t size);
-  // Appends up to one piece. Returns false at the end.
+  // Appends the next part of the range, at most one piece, to *out. Returns false at the end.
   bool Next(std::string* out);
 
  private:
@@ -67,7 +70,7 @@ class BlobCursor final : public BodyCursor {
   const size_t last_;  // exclusive
 };
 
-// Reads a range of positions of a HashTable.
+// Reads the fields of a HashTable at positions [begin, end).
 class TableCursor final : public BodyCursor {
  public:
   TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, size_t end);

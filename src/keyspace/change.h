@@ -23,18 +23,21 @@ struct KeyEvent {
   std::string_view name;
 };
 
-// Describes the command that is changing keys. Lives as long as the call of the command's handler.
+// Describes the command that is changing keys. A Cause lives for one call of the command's handler.
 struct Cause {
-  std::string_view command;                       // "client|getname" form, lower case
-  uint64_t client_id = 0;                         // 0 unless the client is connected to this node
-  std::span<const std::string_view> args = {};    // including the command's name
-  mutable std::array<KeyEvent, 2> reported = {};  // keyspace events for the next change
-  mutable ChangeListener* at_end = nullptr;       // gets OnCommandDone after the handler
-  mutable uint64_t last_key = 0;                  // hash of the last key that the command changed
+  std::string_view command;  // lower case; a subcommand is written as "client|getname"
+  uint64_t client_id = 0;    // 0 unless the client is connected to this node
+  std::span<const std::string_view> args = {};  // including the command's name
+  // The keyspace notifications to publish for the next key change.
+  mutable std::array<KeyEvent, 2> reported = {};
+  // If set, its OnCommandDone is called after the handler returns.
+  mutable ChangeListener* at_end = nullptr;
+  mutable uint64_t last_key = 0;  // hash of the last key that the command changed
   // Non-null while Keyspace::FollowCommands is on. If a handler's effect cannot be reproduced from
-  // its arguments alone, it appends deterministic commands with the same effect here.
+  // its arguments alone, the handler appends equivalent deterministic commands to this vector.
   std::vector<std::vector<std::string>>* effects = nullptr;
-  mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
+  // The changed hash fields, for keyspace notifications (see commands::ReportFields).
+  mutable std::vector<std::string_view> fields = {};
 };
 
 // Describes one changed key. Its views and pointers are valid only during
@@ -48,7 +51,7 @@ struct KeyChange {
   std::optional<Type> old_type = {};  // absent if there was no such key
 };
 
-// Describes the expired fields that a command removed from a live hash before it made its own
+// Describes the expired fields that a command removed from a live hash before making its own
 // changes.
 struct ExpiredFields {
   size_t count = 0;
@@ -59,8 +62,8 @@ struct ExpiredFields {
   bool with_key = false;
 };
 
-// Notified of changes by the applier, which holds the command's stripes exclusively. Must be quick
-// and must take no stripe lock.
+// Receives change events from the applier, which holds the command's stripe locks exclusively. The
+// callbacks must be quick and must not take a stripe lock.
 class ChangeListener {
  public:
   virtual ~ChangeListener() = default;
@@ -74,17 +77,17 @@ class ChangeListener {
   // same key.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,
                                const ExpiredFields& /*fields*/) {}
-  // Called after the handler if Cause::at_end is this listener. The command's stripes in `db` are
-  // still held.
+  // Called after the command's handler returns, if Cause::at_end points to this listener. The
+  // command's stripe locks are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
-  // A command, a transaction or a script was applied as a whole.
+  // Called after a whole log record (a command, a transaction or a script) has been applied.
   virtual void OnRecordApplied() {}
   // The whole keyspace was replaced. OnDatabaseChanged follows for each database.
   virtual void OnContentsReplaced() {}
   // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
-  // The entry being applied publishes a Pub/Sub message. Each node delivers it to its own
-  // subscribers, after all the earlier messages that `barrier` identifies (see
+  // Called when the entry being applied publishes a Pub/Sub message. Each node delivers the message
+  // to its own subscribers, but only after the earlier messages that `barrier` identifies (see
   // PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/, uint64_t /*barrier*/) {}
@@ -92,8 +95,9 @@ class ChangeListener {
   virtual void OnEntryApplied() {}
 };
 
-// Wraps one call of a command handler by the applier or a script. Changes made through db() carry
-// `cause`. The destructor calls OnCommandDone on Cause::at_end, if that is set.
+// A scope around one call of a command handler, whether from the applier or from a script. Changes
+// made through db() are attributed to `cause`. The destructor calls OnCommandDone on Cause::at_end,
+// if that is set.
 class CommandCall {
  public:
   // `access` comes from the log entry, or from the read command that runs the script.
@@ -110,19 +114,19 @@ class CommandCall {
   Db db_;
 };
 
-// Reports the applier's writes to a slot migration, which repeats them on the target. Local to this
-// node, and not replicated.
+// Reports the applier's writes to a running slot migration, which replays them on the target shard.
+// Local to this node, and not replicated.
 class SlotWatch {
  public:
-  // The applier calls the listener for writes to any slot, while it holds their stripes
-  // exclusively. The listener must take no stripe lock.
+  // The applier calls the listener for every write, whatever its slot, while holding the write's
+  // stripe locks exclusively. The listener must not take a stripe lock.
   class Listener {
    public:
     virtual ~Listener() = default;
-    // Called before and after the handler of a write. db.access().cause names the command and
-    // collects its effects. A script gets one pair of calls around the pairs for its own writes.
-    // `complete` is false if the write may have been cut short by its budget
-    // (commands/core/budget.h).
+    // Called before and after the handler of a write command. db.access().cause names the command
+    // and collects its effects. For a script the calls nest: one pair surrounds the whole script,
+    // and another surrounds each of its writes. `complete` is false if the write may have been cut
+    // short by its budget (commands/core/budget.h).
     virtual void BeginWrite(const Db& db) = 0;
     virtual void EndWrite(const Db& db, bool complete) = 0;
     // The key was changed, or removed because it had expired.
@@ -133,10 +137,10 @@ class SlotWatch {
     virtual void OnKeysReplaced() = 0;
   };
 
-  // Returns null unless slots are migrating. The listener stays valid while the caller holds a
-  // stripe.
+  // Returns null unless slots are migrating. The listener stays valid while the caller holds any
+  // stripe lock.
   Listener* listener() const { return listener_.load(std::memory_order_relaxed); }
-  // The caller holds all stripes, at least shared.
+  // The caller must hold every stripe's lock, in shared or exclusive mode.
   void set_listener(Listener* listener) { listener_.store(listener, std::memory_order_relaxed); }
 
  private:

@@ -50,10 +50,10 @@ class CheckpointWriter final : public ObjectSaver {
   CheckpointWriter(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options);
   ~CheckpointWriter() override;
 
-  // Freezes the state for the next Run. The caller holds all stripes exclusively.
+  // Freezes the state for the next Run. The caller must hold all stripe locks exclusively.
   void Begin(uint64_t applied_index, std::string host);
   Status Run(const CheckpointPace& pace);
-  // Makes a running Run end soon with kAborted. Thread-safe.
+  // Makes a Run that is in progress return kAborted soon. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
   // Detaches from the keyspace so that another writer can take over. The caller holds all stripes
   // exclusively, and Run must not be in progress.
@@ -76,7 +76,8 @@ class CheckpointWriter final : public ObjectSaver {
     std::unique_ptr<ValueImage> image;
   };
 
-  // Encodes objects that are not in a page, and reuses its buffers.
+  // Encodes objects that are saved individually instead of in a page. Reuses its buffers between
+  // calls.
   class ValueEncoder {
    public:
     void Append(uint32_t database, const Object& object, std::string* out);
@@ -86,7 +87,8 @@ class CheckpointWriter final : public ObjectSaver {
     std::string body_;
   };
 
-  // Queues an image and returns true if the value is too large to be copied at once.
+  // If the value is too large to be copied in one step, queues an image of it in large_ and returns
+  // true.
   bool SaveIfLarge(uint32_t database, const Object& object) KIWI_EXCLUDES(waiting_mu_);
   // Saves the leaf's unsaved objects into pages_ and values_.
   void SaveLeaf(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
@@ -94,12 +96,13 @@ class CheckpointWriter final : public ObjectSaver {
   Status Write();
   std::string EncodeCells() const;
   Status WriteStripe(uint32_t database, int stripe);
-  // Waits until the queue of old values holds at most queue_bytes_max. The caller holds a stripe.
+  // Waits until the queue of old values holds at most queue_bytes_max. The caller holds a stripe
+  // lock.
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
   Status WriteWalked() KIWI_EXCLUDES(write_mu_);
-  // Writes the oldest element of portions_, if there is one. The applier may call this too, but
-  // only the thread in Run writes large_.
+  // Writes the oldest element of portions_, if there is one. Both the thread in Run and the applier
+  // call this. (The values in large_ are written only by the thread in Run.)
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
@@ -121,7 +124,8 @@ class CheckpointWriter final : public ObjectSaver {
   std::atomic<uint64_t> bytes_written_{0};
   std::atomic<uint64_t> bytes_saved_{0};  // before compression
 
-  // Set by Begin with all stripes held; constant while active.
+  // The frozen state. Begin sets it with all stripes locked, and it is constant while the
+  // checkpoint is active.
   std::vector<std::shared_ptr<Database>> databases_;
   std::unordered_map<uint32_t, uint32_t> places_;  // database id to index in databases_
   StoredMeta meta_;
@@ -140,7 +144,7 @@ class CheckpointWriter final : public ObjectSaver {
   std::unique_ptr<BlockWriter> out_ KIWI_GUARDED_BY(write_mu_);
   Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error
 
-  Mutex waiting_mu_;  // taken with stripes held
+  Mutex waiting_mu_;  // acquired while stripe locks are held
   ValueEncoder queue_encoder_ KIWI_GUARDED_BY(waiting_mu_);
   // The queue of old values that the applier has saved, split into portions of one write each.
   std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
@@ -150,8 +154,8 @@ class CheckpointWriter final : public ObjectSaver {
 
 namespace {
 
-// The writer releases a stripe as soon as it reaches either of these limits, because the applier
-// may be waiting for it.
+// The writer releases a stripe lock as soon as it reaches either of these limits, because the
+// applier may be waiting for the lock.
 constexpr int kLeavesPerHold = 32;
 constexpr size_t kBytesPerHold = 32 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as images.
@@ -238,10 +242,10 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   }
 }
 
-// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion
-// itself if it can, because the writer's thread may be waiting for the applier's stripe. It polls
-// write_mu_ instead of blocking, because the writer's thread could keep re-acquiring the mutex
-// until the queue is empty.
+// The applier waits here only until one portion has been written, not the whole queue. If possible,
+// it writes that portion itself, because the checkpoint thread may be blocked on a stripe lock that
+// the applier holds. The applier polls write_mu_ instead of blocking on it, because the checkpoint
+// thread could keep re-acquiring the mutex until the queue is empty.
 void CheckpointWriter::ShrinkQueue() {
   while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
     if (!write_mu_.TryLock()) {
@@ -250,7 +254,8 @@ void CheckpointWriter::ShrinkQueue() {
     }
     const bool written = out_ != nullptr && WritePortion().ok();
     write_mu_.Unlock();
-    if (!written) return;  // Run has not opened the file yet, or it will report the write error.
+    // Give up if Run has not opened the file yet, or if the write failed. Run reports that error.
+    if (!written) return;
   }
 }
 
@@ -310,7 +315,8 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
   const Status status = Write();
   active_.store(false, std::memory_order_release);
   // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for
-  // it. Otherwise the old value could stay in the queue and end up in the next checkpoint.
+  // that call to return. Otherwise the value being saved could stay in the queue and end up in the
+  // next checkpoint.
   for (int stripe = 0; stripe < kStripeCount && !status.ok(); ++stripe) {
     const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
   }
@@ -343,7 +349,7 @@ Status CheckpointWriter::Write() {
       KIWI_RETURN_IF_ERROR(Append(BlockKind::kScripts, ScriptStore::Encode(scripts_)));
     }
   }
-  KIWI_RETURN_IF_ERROR(WriteLargeValues());  // the uploads
+  KIWI_RETURN_IF_ERROR(WriteLargeValues());  // writes the uploads that Begin queued
   for (uint32_t database = 0; database < databases_.size(); ++database) {
     for (int stripe = 0; stripe < kStripeCount; ++stripe) {
       KIWI_RETURN_IF_ERROR(WriteStripe(database, stripe));
@@ -513,7 +519,8 @@ void CheckpointWriter::Forget() {
   cells_.clear();
   records_.clear();
   scripts_ = {};
-  // Freed outside the lock, because an image's destructor takes its stripe.
+  // Declared before the lock so that the images are destroyed after it is released: an image's
+  // destructor takes a stripe lock.
   std::deque<LargeValue> large;
   MutexLock lock(waiting_mu_);
   portions_.clear();
@@ -655,8 +662,8 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
 
-  // The old writer may keep the old keys alive, so it is destroyed before the load, with no stripe
-  // held.
+  // The old writer may hold references to the old keys, so destroy it before loading the new ones,
+  // while no stripe lock is held.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
     const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);

@@ -1,7 +1,7 @@
-// Saves the keyspace to disk and loads it. A checkpoint is a file with the state at one applied
-// index. It begins between two entries, is written by a background thread while the applier
-// continues, and atomically replaces the previous one. checkpoint.cc explains how it stays
-// consistent.
+// Saves the keyspace to disk and loads it. A checkpoint is a file that holds the state at one
+// applied index. The state is frozen between two log entries, and a background thread then writes
+// it while the applier continues. The finished file atomically replaces the previous checkpoint.
+// checkpoint.cc explains how the saved state stays consistent.
 #pragma once
 
 #include <cstdint>
@@ -23,28 +23,30 @@ struct CheckpointMeta {
 
 struct CheckpointOptions {
   size_t written_together_bytes = 256 << 10;  // approximate size of one write
-  // Limit for the queue of old values, which the applier saves for the checkpoint before it changes
-  // them. Above the limit, the applier writes the queue to the file itself.
+  // Size limit for the queue of old values. Before the applier changes a value that the checkpoint
+  // has not saved yet, it copies the value to this queue. Above the limit, the applier itself
+  // writes queued values to the file.
   size_t queue_bytes_max = 64 << 20;
 };
 
-// Throttles a checkpoint. Called after each portion with the uncompressed bytes saved so far;
-// returns the nanoseconds to pause. During a pause, the checkpoint still writes the old values that
-// the applier has queued.
+// A callback that throttles a checkpoint. It is called after each portion of data with the number
+// of uncompressed bytes saved so far, and returns how many nanoseconds to pause. During a pause,
+// the checkpoint still writes the old values that the applier has queued.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class Checkpointer {
  public:
-  // `keyspace` must outlive this object, and `files` must live until TakeOver replaces them.
+  // `keyspace` must outlive this object. So must `files`, unless TakeOver replaces it first.
   Checkpointer(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options = {});
   ~Checkpointer();
 
-  // Loads the checkpoint, with its seed and settings, into the empty keyspace, on up to `threads`
-  // threads. Call it once, first. Without a checkpoint, the result has applied_index 0.
+  // Loads the checkpoint, including its hash seed and settings, into the empty keyspace, using up
+  // to `threads` threads. Call this once, before any other method. If there is no checkpoint, the
+  // result has applied_index 0.
   Result<CheckpointMeta> Load(int threads);
 
-  // Freezes the state, which takes a few microseconds per database. The caller holds all stripes
-  // exclusively. Only one checkpoint may be in progress.
+  // Begins a checkpoint by freezing the state, which takes a few microseconds per database. The
+  // caller must hold all stripe locks exclusively. Only one checkpoint may be in progress.
   void Begin(CheckpointMeta meta);
   // Durably writes the state that Begin froze. It holds a shared stripe lock for tens of
   // microseconds at a time, and pauses only if `pace` asks it to. After an error, the previous
@@ -52,7 +54,8 @@ class Checkpointer {
   Status Run(const CheckpointPace& pace = {});
 
   // For tests: replaces the data in memory with the last complete checkpoint, as a restart would.
-  // Returns kBusy and does nothing if the two differ, or if another checkpoint has begun.
+  // Returns kBusy and does nothing if the data has changed since that checkpoint, or if another
+  // checkpoint has begun.
   Status Reload(int threads);
 
   // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.
@@ -64,17 +67,19 @@ class Checkpointer {
   bool FallsBehind() const;
 
   // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s
-  // files. Frees all old keys before it calls `load`, which may fill `next`, so old and new keys
-  // are never in memory together. All stripes stay locked meanwhile, so readers wait. No mutation
-  // and no Begin may run concurrently. A checkpoint that has begun is abandoned: its Run returns
-  // kAborted. On return, nothing uses the old files, and `next` and its keyspace may only be
-  // destroyed.
+  // files. The `load` callback may fill `next`. All old keys are freed before it is called, so old
+  // and new keys are never in memory together.
+  //
+  // All stripes stay locked meanwhile, so readers wait. No mutation and no Begin may run
+  // concurrently. A checkpoint that has begun is abandoned: its Run returns kAborted. On return,
+  // the old files are no longer in use, and the only valid operation on `next` and its keyspace is
+  // destruction.
   void TakeOver(Checkpointer& next, FunctionRef<void()> load = [] {});
 
   struct Progress {
     bool running = false;
     uint64_t applied_index = 0;  // index of the last complete checkpoint
-    uint64_t pages_written = 0;  // by the last or current run
+    uint64_t pages_written = 0;  // by the current checkpoint, or else the last one
     uint64_t bytes_written = 0;
     int64_t duration_ms = 0;       // duration of the last complete checkpoint
     uint64_t unsaved_changes = 0;  // changes since the last complete checkpoint

@@ -52,7 +52,8 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that is newer than the checkpoint is not listed here, so it keeps its default.
+  // A setting that was introduced after the checkpoint was written is missing from this list, and
+  // keeps its default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {
@@ -333,8 +334,8 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
 
 Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   std::vector<Run> runs;
-  // One plus the index in `runs` of the latest large value or upload, or 0. It is tracked
-  // separately because its blocks may be interleaved with blocks of other kinds.
+  // The 1-based index in `runs` of the latest large value or upload, or 0 if there is none. That
+  // run is not always the last one, because blocks of other kinds may come between its blocks.
   size_t large = 0;
   bool ended = false;
   uint32_t number = 0;

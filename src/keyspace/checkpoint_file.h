@@ -1,5 +1,6 @@
-// The checkpoint file format (docs/formats.md): a sequence of blocks, each with a checksum that
-// also covers its number and the file's id. Snapshots and backups use the same bytes.
+// The checkpoint file format (docs/formats.md). A file is a sequence of blocks. Each block has a
+// checksum that covers its contents, its block number and the file's id. Snapshots and backups use
+// the same format.
 #pragma once
 
 #include <cstdint>
@@ -68,8 +69,8 @@ void AppendObjectHead(const Object& object, std::string* out);
 // Returns false if the head is malformed or has an unknown type.
 bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 
-// In a kValues block, this marker follows the object's head and the value's size if the value is
-// stored inline rather than in a Body.
+// In a kValues block, this marker means that the value is stored inline in its object, not in a
+// Body. It follows the object's head and the value's size.
 inline constexpr std::string_view kValueInside = "\x01";
 
 struct PageHead {
@@ -79,7 +80,8 @@ struct PageHead {
   int depth = 0;
   uint64_t count = 0;  // number of objects
 };
-// Appends a page of the objects that have inline values. Appends nothing if there are none.
+// Appends a page that holds those of `objects` whose values are inline. Appends nothing if there
+// are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
 // Consumes one page. Calls `begin` with its head, then `visit` for each object, with views into the
 // input. An object with a malformed value goes to `malformed_value` instead. Returns kCorruption,
@@ -94,15 +96,15 @@ inline constexpr char kCheckpointName[] = "checkpoint";
 inline constexpr char kUnfinishedName[] = "checkpoint.new";
 
 enum class BlockKind : uint8_t {
-  kMeta = 'M',        // exactly one, the first
+  kMeta = 'M',        // exactly one; the first block
   kCells = 'C',       // ModifiedCells, stripe by stripe
   kRecords = 'R',     // records.h
   kPages = 'P',       // see AppendPage
-  kValues = 'V',      // values outside pages, each after its object's head
-  kLargeValue = 'L',  // one value outside pages that spans several blocks
+  kValues = 'V',      // values that are not in a page, each after its object's head
+  kLargeValue = 'L',  // one large value, spanning several blocks
   kScripts = 'S',     // scripts.h; omitted if there are no scripts
   kUpload = 'U',      // one upload (uploads.h), spanning several blocks
-  kEnd = 'E',         // exactly one, the last
+  kEnd = 'E',         // exactly one; the last block
 };
 
 struct BlockHeader {
@@ -127,8 +129,8 @@ class BlockWriter {
   BlockWriter(std::unique_ptr<storage::FileWriter> file, uint64_t id)
       : file_(std::move(file)), id_(id) {}
 
-  // Appends `contents` in as many blocks as needed. With `continues`, they extend the last block of
-  // this kind.
+  // Appends `contents` in as many blocks as needed. If `continues` is true, the new blocks are
+  // marked as a continuation of the previous block of this kind.
   Status Append(BlockKind kind, std::string_view contents, bool continues = false);
   Status Sync() { return file_->Sync(); }
   Status SyncPart() { return file_->SyncPart(); }
@@ -146,7 +148,8 @@ class BlockWriter {
   std::map<BlockKind, int> blocks_to_skip_;  // blocks left to store uncompressed, by kind
 };
 
-// Reads a complete checkpoint, even after a newer one has replaced it. Thread-safe.
+// An open, complete checkpoint file. It stays readable even after a newer checkpoint has replaced
+// it. Thread-safe.
 class CheckpointFile {
  public:
   // Returns kNotFound if the file does not exist.
@@ -160,11 +163,11 @@ class CheckpointFile {
   const storage::FileReader& stored() const { return file_->stored(); }
 
   // Returns whole blocks in their stored form, starting at `position`: as many as fit into
-  // bytes_max, but at least one. Returns an empty string at the end, and kInvalidArgument if no
-  // block starts there.
+  // bytes_max, but at least one. Returns an empty string at the end of the file, and
+  // kInvalidArgument if no block starts at `position`.
   Result<std::string> Read(uint64_t position, size_t bytes_max) const;
 
-  // The positions of a block and its continuations.
+  // The file positions of a block and of its continuation blocks.
   struct Run {
     BlockKind kind;
     std::vector<uint64_t> blocks;
@@ -192,11 +195,11 @@ class CheckpointCopy {
   explicit CheckpointCopy(storage::Files* files) : files_(*files) {}
   ~CheckpointCopy();  // Removes an unfinished copy.
 
-  // Appends blocks. Returns kInvalidArgument if they are out of order, and kCorruption if they are
-  // damaged or belong to another checkpoint; neither changes anything. Returns kSerialization for
-  // an unknown format.
+  // Appends blocks to the copy. Returns kInvalidArgument if they are out of order, and kCorruption
+  // if they are damaged or belong to another checkpoint; in both cases the copy is unchanged.
+  // Returns kSerialization for an unknown format.
   Status Write(std::string_view blocks);
-  // Durably makes the complete copy the current checkpoint.
+  // Durably installs the finished copy as the current checkpoint.
   Status Finish();
 
   uint64_t position() const { return position_; }

@@ -1,5 +1,5 @@
-// Loads a checkpoint into an empty keyspace, on several threads: first the pages, each of which
-// becomes a leaf, and then the values outside pages.
+// Loads a checkpoint into an empty keyspace, using several threads. The pages are loaded first, and
+// each becomes one hash table leaf. The values that are stored outside pages follow.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,8 @@
 
 namespace kiwi::keyspace {
 
-// Names a key whose value is malformed, although its block is intact.
+// Identifies a key whose value is malformed even though the checkpoint block that holds it is
+// intact.
 struct UnloadableKey {
   uint64_t database = 0;
   std::string key;
@@ -44,8 +45,8 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
-  // Loads a run of blocks that holds no keys: the ModifiedCells of WATCH, scripts, an upload or
-  // records.
+  // Loads a run of blocks that holds something other than keys: WATCH's ModifiedCells, scripts, an
+  // upload or records (records.h).
   Status LoadOther(const CheckpointFile::Run& run);
   Status LoadCells(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
@@ -61,7 +62,8 @@ class CheckpointLoader {
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
   // Returns null if the value is malformed. `size` is nullopt if the value extends to the end of
-  // its run of blocks. After DropUnloadable, `in` is advanced past a malformed value too.
+  // its run of blocks. If DropUnloadable has been called, a malformed value is skipped in `in`, so
+  // that loading can continue.
   Body* LoadBody(const ObjectHead& head, std::optional<uint64_t> size, ValueSource& in) const;
   Status OnUnloadable(uint64_t database, const ObjectHead& head);
   // Adds the number of keys in each database to `*keys`.

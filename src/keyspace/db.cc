@@ -79,7 +79,8 @@ const Object* Db::Look(std::string_view key) const {
 void Db::NoteAccess(const Object& object) const {
   const uint32_t now_s = std::max(static_cast<uint32_t>(access_.now_ms / 1000), access_.access_s);
   const KeyspaceOptions& options = keyspace_.options();
-  if (IgnoresReads(options.eviction_policy())) return;  // Edit::RaiseChange records writes.
+  // With these policies, only writes count as accesses, and Edit::RaiseChange records them.
+  if (IgnoresReads(options.eviction_policy())) return;
   if (CountsUses(options.eviction_policy())) return object.NoteAccess(object.access().Used(now_s));
   if (!CountsAccesses(options.eviction_policy()))
     return object.NoteAccess(object.access().At(now_s));
@@ -108,9 +109,9 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   const ModifiedFloors& floors = impl.floors[static_cast<size_t>(index_)];
   if (floors.swapped > since || (existed && floors.flushed > since)) return true;
   const uint16_t slot = KeySlot(key);
-  // If the slot has migrated since then, another shard may have changed the key meanwhile.
+  // If the slot has migrated after index `since`, another shard may have changed the key.
   if (impl.slots.moved_at(slot) > since) return true;
-  // The key may have expired without any entry removing it.
+  // Expiry counts as a change, even if no log entry has removed the key yet.
   if (existed && FindNoTouch(key) == nullptr) return true;
   const uint64_t hash = Hash64(key, impl.options.hash_seed);
   return impl.stripe(StripeOf(slot)).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
@@ -202,7 +203,7 @@ constexpr std::string_view kLastFlushRecord = "shard:last-flush";
 // A call of Scan returns early once it has skipped this many expired keys.
 constexpr size_t kScanPassMax = 4096;
 
-// How often DrawKey tries to draw a key that has not expired.
+// The maximum number of attempts that DrawKey makes to find an unexpired key.
 constexpr int kRandomTries = 100;
 
 template <typename Field>
@@ -271,8 +272,8 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// Marks the keys of `contents` as modified in this database, for WATCH. If there are too many,
-// raises *floor instead.
+// For WATCH, marks every key name in `contents` as modified in this database. If there are too many
+// keys, sets *floor to the current log index instead (see ModifiedFloors).
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
   if (contents.size() > kNoteEachMax) {
@@ -375,7 +376,7 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   size_t visited = 0;
   size_t passed = 0;
   const auto full = [&] { return visited >= count || passed >= kScanPassMax; };
-  uint64_t last = 0;  // position of the key that filled the page
+  uint64_t last = 0;  // cursor position of the key that completed this call's batch
   uint64_t next = 0;
   if (only_slot && CursorSlot(cursor) < *only_slot) cursor = MakeCursor(*only_slot, 0);
   const uint32_t end = only_slot ? *only_slot + 1U : kSlotCount;
@@ -389,8 +390,8 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
       const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
-      // Stop only between positions: keys that share a position have the same cursor, so one call
-      // must visit them all.
+      // Never stop between keys that have the same cursor position. The next call could not resume
+      // in the middle of them, so this call must visit them all.
       if (full() && position() != last) {
         next = position();
         return false;

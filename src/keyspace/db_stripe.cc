@@ -10,8 +10,8 @@
 namespace kiwi::keyspace {
 
 DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
-  // Leave slot_bytes_ out of the count: eviction cannot free it, and it could use up a small
-  // maxmemory.
+  // Do not count the slot_bytes_ array as used memory: eviction cannot free it, and it could use up
+  // a small maxmemory.
   AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe) - sizeof(slot_bytes_))));
 }
 
@@ -32,8 +32,8 @@ void DbStripe::UpdateMarks(Leaf& leaf) {
   if (leaf.marked_for() == checkpoint.number) return;
   if (checkpoint.saver == nullptr) return leaf.MarkAllSaved(checkpoint.number);
   if (leaf.count() <= Leaf::kMarksMax) return leaf.MarkAllUnsaved(checkpoint.number);
-  // The leaf has more objects than "unsaved" marks, so save them all now. Only colliding hashes
-  // cause this.
+  // The leaf has more objects than it has bits for "unsaved" marks, so save them all now. Only hash
+  // collisions make a leaf this large.
   for (size_t i = 0; i < leaf.count(); ++i) checkpoint.saver->SaveObject(db_, *leaf.at(i));
   leaf.MarkAllSaved(checkpoint.number);
 }
@@ -245,8 +245,8 @@ void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
 void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
                       FunctionRef<void(const Object&)> visit) const {
   const auto keys = [&](size_t slot) { return without[slot] ? 0 : KeysIn(slot, expiring); };
-  // Draw the first slot with a probability proportional to its keys, because a hash tag can put
-  // most keys into one slot.
+  // Weight the random choice of the first slot by its key count, because a hash tag can put most
+  // keys into one slot.
   uint64_t rank = random.Below(Count(expiring, without));
   size_t begin = 0;
   while (rank >= keys(begin)) rank -= keys(begin++);

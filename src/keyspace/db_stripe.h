@@ -25,8 +25,8 @@ namespace kiwi::keyspace {
 class ObjectSaver {
  public:
   virtual ~ObjectSaver() = default;
-  // The applier is about to change the object, and holds its stripe exclusively. May wait for the
-  // disk.
+  // Called when the applier is about to change the object, with the stripe lock held exclusively.
+  // May wait for the disk.
   virtual void SaveObject(uint32_t database_id, const Object& object) = 0;
 };
 
@@ -38,8 +38,8 @@ struct CheckpointHook {
 
 class DbStripe {
  public:
-  // State shared by the DbStripes of all databases that have the same stripe index. The objects
-  // that it points to outlive those DbStripes.
+  // State that is shared by all DbStripes with the same stripe index, one per database. The
+  // pointers must stay valid as long as those DbStripes exist.
   struct Shared {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
@@ -61,7 +61,7 @@ class DbStripe {
   void Insert(uint16_t slot, uint64_t hash, Object* object);
   // Removes the i-th object from the leaf that covers `hash`. The caller owns the result.
   Object* RemoveAt(uint16_t slot, uint64_t hash, size_t i);
-  // Replaces the i-th object with one of the same key. The caller owns the old one.
+  // Replaces the i-th object with `fresh`, which has the same key. The caller owns the old object.
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
   // Call after an object's expiry changed in place. Either time may be kNoExpiry.
   void ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms);
@@ -70,11 +70,12 @@ class DbStripe {
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
-  // Installs a leaf from a checkpoint. Returns false if it overlaps another.
+  // Installs a leaf that was loaded from a checkpoint. Returns false if its hash range overlaps
+  // another leaf's.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
-  // Attaches this DbStripe to another keyspace, which must have the same seed. The caller transfers
-  // the byte count.
+  // Attaches this DbStripe to another keyspace, which must have the same hash seed. The caller must
+  // add bytes() to that keyspace's memory counter.
   void MoveTo(const Shared& shared);
 
   // --- reads ---
@@ -86,8 +87,8 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
-  // Counts all keys, or with `expiring` only those that have a time to live. All methods that take
-  // `without` skip the slots in that mask.
+  // Counts all keys, or only those with a time to live if `expiring` is true. Here and in the
+  // methods below, `without` is a mask of slots to skip.
   uint64_t Count(bool expiring, const SlotMask& without) const;
   // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
   // return false, when `visit` returns false.
@@ -107,8 +108,8 @@ class DbStripe {
   uint64_t KeysIn(size_t slot, bool expiring) const {
     return expiring ? slot_expiring_[slot] : tables_[slot].count();
   }
-  // Resets the leaf's unsaved marks if a checkpoint has begun since they were set. Call before
-  // changing the leaf.
+  // Resets the leaf's "unsaved" marks if a new checkpoint has begun since the marks were set. Call
+  // this before changing the leaf.
   void UpdateMarks(Leaf& leaf);
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);

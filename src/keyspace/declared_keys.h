@@ -1,5 +1,5 @@
-// Lets debug builds assert that a command touches only the keys that it declares, because those are
-// the ones that the ACL has checked.
+// Lets debug builds assert that a command touches only the keys that it declares. The ACL check
+// covers only the declared keys.
 #pragma once
 
 #include <algorithm>

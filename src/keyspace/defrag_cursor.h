@@ -1,4 +1,5 @@
-// Walks over all objects in short steps, so that the allocator can move them out of sparse pages.
+// Active defragmentation: walks over all objects in short steps, so that they can be moved out of
+// sparsely used memory pages.
 #pragma once
 
 #include <cstddef>
@@ -14,16 +15,17 @@ class Leaf;
 // Holds no pointer between steps, so the keyspace may change freely. Not thread-safe.
 class DefragCursor {
  public:
-  // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is
-  // locked. Returns false once all databases have been visited; the next call starts over.
+  // Calls `move` on the next few hundred heap blocks (objects and their values). Does nothing if
+  // the current stripe is locked. Returns false once all databases have been visited; the next call
+  // starts over.
   //
   // No log entry may be applied during the call, because the applier prefetches objects without
   // taking locks.
   bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:
-  // Passes the leaf's allocations to `move`, and decrements *left for each. Returns false if *left
-  // reaches 0 before the end of the leaf.
+  // Calls `move` on the heap blocks of the leaf's objects, and decrements *left for each block.
+  // Returns false if *left reaches 0 before the end of the leaf.
   bool WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left);
 
   int db_ = 0;

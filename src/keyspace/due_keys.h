@@ -45,8 +45,8 @@ class DueKeys {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;
   }
-  // Records the object if it has expired by now. Call it for each object that a read visits and
-  // that may expire. `entry_ms` is the time of the last log entry.
+  // Records the object's key if it has expired by now_ms(). A read must call this for every object
+  // with an expiry that it visits. `entry_ms` is the time of the last log entry.
   void Met(int db, const Object& object, int64_t entry_ms) {
     const int64_t ends_at_ms = object.ends_at_ms();
     if (ends_at_ms != kNoExpiry) Met(db, object.key(), ends_at_ms, entry_ms);

@@ -77,8 +77,8 @@ void Edit::RaiseChange() {
     object_->NoteAccess(access());
   if (auto* const watch = impl_.slot_watch.listener()) [[unlikely]]
     watch->OnKeyChanged(slot_, key_);
-  // Do not report changes in a hidden slot. WATCH notices instead that the slot has moved (see
-  // Db::ChangedSince).
+  // Do not report changes in a hidden slot. WATCH stays correct, because Db::ChangedSince treats a
+  // slot's migration as a change to all its keys.
   if (IsHiddenSlot(impl_, slot_)) [[unlikely]]
     return;
   if (watched_ || created_) state.cells.Note(ModifiedCells::CellOf(hash_, db_index_), log_index_);

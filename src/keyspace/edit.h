@@ -1,6 +1,6 @@
-// Opens one key for writing. Finds the key, removes it if it has expired, and does the bookkeeping
-// for each change: counters, memory, expiry and a running checkpoint. The destructor raises the
-// change event (change.h).
+// An Edit opens one key for writing. It finds the key, removes it if it has expired, and does the
+// bookkeeping for each change: it updates counters, memory accounting and expiry tracking, and
+// saves the old value for a running checkpoint. The destructor raises the change event (change.h).
 #pragma once
 
 #include <cstdint>
@@ -13,8 +13,8 @@
 
 namespace kiwi::keyspace {
 
-// The key's stripe must be held exclusively, and the key's bytes must outlive the Edit. While the
-// Edit exists, the key must not be changed in any other way.
+// The caller must hold the key's stripe lock exclusively, and the key's bytes must outlive the
+// Edit. While the Edit exists, the key must not be changed in any other way.
 class Edit {
  public:
   Edit(Db& db, std::string_view key);
@@ -62,8 +62,9 @@ class Edit {
   // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null if there is
   // none (see Uploads::Adopt).
   Blob* AdoptUpload(std::string_view bytes) const { return impl_.uploads.Adopt(bytes); }
-  // Changes the shape and the value's size. Keeps the common prefix of the value, and the body if
-  // both shapes have one. The key must exist.
+  // Changes the object's shape and the size of its inline value. Keeps as many leading bytes of the
+  // value as fit. Keeps the body too, if both the old and the new shape have one. The key must
+  // exist.
   void Reshape(const Object::Shape& shape, size_t value_size);
   void Remove();
   // Removes the key without freeing its object. The caller owns the object and its body.

@@ -51,11 +51,11 @@ class ModifiedCells {
 
 class KeyCursor;
 
-// The log indexes at which all keys of a database count as modified. FLUSHDB and SWAPDB raise them
-// if they affect too many keys to record each one in ModifiedCells.
+// Per-database log indexes at which WATCH considers every key to have been modified. FLUSHDB and
+// SWAPDB set them when they affect too many keys to record each one in ModifiedCells.
 struct ModifiedFloors {
-  uint64_t flushed = 0;  // applies only to keys that existed
-  uint64_t swapped = 0;  // applies to all keys, including missing ones
+  uint64_t flushed = 0;  // Set by FLUSHDB. Applies only to watched keys that existed.
+  uint64_t swapped = 0;  // Set by SWAPDB. Applies to all watched keys, even missing ones.
 };
 
 // The contents of a logical database. FLUSHDB replaces the whole object with a new one, and SWAPDB
@@ -63,8 +63,8 @@ struct ModifiedFloors {
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // unique within this process
-  // Cursors to notify of created and removed keys. Changing the list requires all stripes (shared)
-  // and cursors_mu.
+  // The cursors to notify when a key is created or removed. To change this list, hold every
+  // stripe's lock (shared is enough) and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
   std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };
@@ -77,7 +77,7 @@ struct alignas(64) StripeState {
 
   SharedMutex mu;
   std::atomic<int64_t> bytes{0};
-  std::atomic<uint64_t> changes{0};  // Keyspace::changes
+  std::atomic<uint64_t> changes{0};  // this stripe's share of Keyspace::changes()
   ModifiedCells cells;               // guarded by mu
 };
 
@@ -110,7 +110,7 @@ struct Keyspace::Impl {
   void FreeBody(Body* body);
 
   ScriptStore scripts;
-  // Settings are written atomically, so they can be read without a stripe.
+  // Settings are written atomically, so they can be read without a stripe lock.
   KeyspaceOptions options;
   Records records;  // changed with all stripes held exclusively
   SlotStates slots{&records};
@@ -128,10 +128,10 @@ struct Keyspace::Impl {
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
   std::vector<ModifiedFloors> floors;                // by logical index
-  std::atomic<int> database_count{0};                // databases.size(), readable without a stripe
+  std::atomic<int> database_count{0};  // databases.size(), readable without a stripe lock
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;
-  Mutex cursors_mu;  // Serialises the registration of cursors. Taken with stripes held.
+  Mutex cursors_mu;  // Serialises cursor registration. Acquired after stripe locks.
 };
 
 constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }

@@ -1,14 +1,14 @@
 // A cursor over the keys that a database had at one point in time. It locks one stripe at a time,
 // for a bounded number of keys, so writes never wait long.
 //
-// The cursor is created with all stripes held. From then on, the applier reports each key that is
-// created or removed, and the cursor makes a note of the first such event for each key that it has
-// not reached yet. The walk skips noted keys, and those that existed at the start are returned from
-// their notes instead.
+// The cursor is created with all stripes locked. From then on, the applier tells the cursor about
+// each key that is created or removed. If the cursor has not reached that key yet, it stores a note
+// of the key's first such event. When walking the tables, the cursor skips keys that have a note.
+// It returns such a key from the note instead, provided that the key existed at the start.
 //
-// Changes to a key's value or expiry need no note. A write to an expired key removes it first,
-// which leaves a note. So a key without a note existed when the cursor was created, and was alive
-// then if its current expiry is after that moment.
+// Changes to a key's value or expiry need no note. A write to an expired key removes the key first,
+// which leaves a note. So a key without a note existed when the cursor was created, and it was live
+// at that time if its current expiry time is later.
 #pragma once
 
 #include <array>
@@ -62,10 +62,10 @@ class KeyCursor {
  public:
   enum class Step : uint8_t { kMore, kEnd, kOverflow };
 
-  // The caller holds all stripes. The cursor copies db's AccessContext, so its `due`, if set, must
-  // outlive the cursor.
+  // The caller must hold every stripe's lock. The cursor copies db.access(), so db.access().due, if
+  // set, must outlive the cursor.
   explicit KeyCursor(const Db& db, const KeyCursorLimits& limits = {});
-  ~KeyCursor();  // Briefly takes all stripes, shared.
+  ~KeyCursor();  // Briefly locks all stripes in shared mode.
   KeyCursor(const KeyCursor&) = delete;
   KeyCursor& operator=(const KeyCursor&) = delete;
 
@@ -79,7 +79,8 @@ class KeyCursor {
   void KeyRemoved(uint16_t slot, uint64_t hash, const Object& object);
 
  private:
-  // The state of a key when the cursor began, known from the key's first event.
+  // The state that a key had when the cursor was created. It is recorded the first time that the
+  // key is created or removed after that.
   struct Note {
     bool existed;
     int64_t expire_at_ms;

@@ -22,9 +22,9 @@ namespace {
 // A body with more allocations than this is freed in the background, by the LazyFree.
 constexpr size_t kFreeInlineMax = 64;
 
-// Yields the CPU periodically. Call it while no stripe is held. Otherwise the kernel would preempt
-// a busy thread every few milliseconds, possibly while it holds a stripe, and writes would stall
-// until that thread runs again.
+// Yields the CPU at most once every 300 us. Call this only while holding no stripe lock. If a busy
+// thread never yielded, the kernel would preempt it every few milliseconds, possibly while it holds
+// a stripe lock, and writes would stall until the thread runs again.
 void YieldPeriodically() {
   constexpr uint64_t kTurnNs = 300'000;
   static thread_local uint64_t since = 0;
@@ -324,9 +324,9 @@ uint64_t Keyspace::background_frees() const { return impl_->lazy_free.freed(); }
 
 namespace {
 
-// Digests a value. With `with_times`, it covers when each hash field expires; otherwise only
-// whether it does, because the times refer to this cluster's replicated clock and differ between
-// clusters.
+// Digests a value. If `with_times` is true, the digest covers the expiry time of each hash field.
+// Otherwise it covers only whether the field has one, because the times refer to this cluster's
+// replicated clock and differ between clusters.
 Digest DigestOfValue(const Object& object, bool with_times) {
   Digest digest;
   RowOf(object.type()).digest(object, digest);

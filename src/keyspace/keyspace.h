@@ -81,14 +81,16 @@ struct AccessContext {
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
   uint64_t log_index = 0;        // entry being applied; 0 for reads
   const Cause* cause = nullptr;  // for change listeners
-  uint32_t access_s = 0;         // reads only: LRU time, if later than now_ms
-  DueKeys* due = nullptr;        // reads only: collects keys that are due to expire
-  bool notes_access = true;      // whether a lookup counts as an access
+  // Reads only: the LRU access time to record. Ignored if it is earlier than now_ms.
+  uint32_t access_s = 0;
+  DueKeys* due = nullptr;                    // reads only: collects keys that are due to expire
+  bool notes_access = true;                  // whether a lookup updates the key's LRU/LFU state
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
 
-  // These convert between Unix time and the replicated clock, in which expiry times are stored. The
-  // results saturate, and a replicated time is never negative.
+  // These convert between Unix time and replicated-clock time, which is used for stored expiry
+  // times. The results saturate instead of overflowing, and FromUnixMs never returns a negative
+  // time.
   int64_t FromUnixMs(int64_t unix_ms) const;
   int64_t ToUnixMs(int64_t at_ms) const;
 };
@@ -134,14 +136,14 @@ class Keyspace {
   Keyspace(const Keyspace&) = delete;
   Keyspace& operator=(const Keyspace&) = delete;
 
-  // The caller must hold at least one stripe, unless it knows that the settings cannot change
+  // The caller must hold at least one stripe lock, unless it knows that the settings cannot change
   // concurrently.
   const KeyspaceOptions& options() const;
   // Reads one setting from any thread: Get(&KeyspaceOptions::maxmemory).
   int64_t Get(int64_t KeyspaceOptions::* setting) const;
   int databases() const { return static_cast<int>(Get(&KeyspaceOptions::databases)); }
-  bool settled() const;        // any thread
-  uint64_t hash_seed() const;  // any thread; a snapshot may change it
+  bool settled() const;        // KeyspaceOptions::settled. Thread-safe.
+  uint64_t hash_seed() const;  // Thread-safe. Installing a snapshot may change the seed.
   SharedMutex& stripe_mutex(int stripe);
 
   // Changes the settings. The caller holds all stripes exclusively. Returns kInvalidArgument, and
@@ -168,9 +170,9 @@ class Keyspace {
 
   // Call this before the first command. The listener must stay alive as long as commands run.
   void SetChangeListener(ChangeListener* listener);
-  // While on, the ChangeListener gets OnCommandDone for every applied command, even one that
-  // changes nothing. A command that is running during this call may be reported only in part.
-  // Thread-safe.
+  // While this mode is on, the ChangeListener gets OnCommandDone for every applied command, even
+  // one that changes nothing. A command that is running when the mode is switched may be reported
+  // only in part. Thread-safe.
   void FollowCommands(bool on);
   // The applier calls these to notify the ChangeListener, if one is set.
   void TellRecordApplied();
@@ -178,8 +180,8 @@ class Keyspace {
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
                      uint64_t barrier);
 
-  // Sets a callback for BetweenHolds. Cursors call BetweenHolds between their steps, while their
-  // thread holds no stripe. Call this before the first read.
+  // Sets the callback that BetweenHolds runs; do so before the first read. Cursors call
+  // BetweenHolds between their steps, when their thread holds no stripe lock.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
@@ -195,8 +197,8 @@ class Keyspace {
   void TakeContents(Keyspace& loaded);
 
   // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired
-  // fields, ordered by expiry time. It is nearly free if there are none. The caller holds the
-  // stripe, at least shared.
+  // fields, ordered by expiry time. The call is very cheap if there are none. The caller must hold
+  // the stripe's lock, in shared or exclusive mode.
   struct ExpiredKey {
     int db;
     std::string key;
@@ -207,8 +209,8 @@ class Keyspace {
 
   // Returns the number of keys from which SampleKeys picks. The caller holds the stripe.
   uint64_t CountKeys(int stripe, bool expiring) const;
-  // For eviction: visits about `count` random keys of the stripe, or with `expiring` only keys with
-  // a time to live. The caller holds the stripe.
+  // Visits about `count` random keys of the stripe, as candidates for eviction. If `expiring` is
+  // true, picks only keys with a time to live. The caller must hold the stripe's lock.
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit) const;
 
@@ -249,14 +251,16 @@ class Db {
   Keyspace& keyspace() const { return keyspace_; }
   int index() const { return index_; }
   const AccessContext& access() const { return access_; }
-  // Returns the time to use in replies such as those of TTL and OBJECT IDLETIME, never to decide
-  // expiry. For a read, it keeps advancing between entries, unlike access().now_ms.
+  // Returns the current time for use in replies, such as those of TTL and OBJECT IDLETIME. Never
+  // use it to decide whether a key has expired. For a read, this time keeps advancing between log
+  // entries, unlike access().now_ms.
   int64_t display_ms() const;
 
   // --- reads: the key's stripe is held, shared or exclusive ---
   // Returns null if the key is missing. Counts as an access for LRU and LFU.
   const Object* Find(std::string_view key) const;
-  const Object* Look(std::string_view key) const;  // Like Find, but not an access (EXISTS, TTL).
+  // Like Find, but does not update the key's LRU/LFU state. For commands such as EXISTS and TTL.
+  const Object* Look(std::string_view key) const;
   // Finds a key without counting an access, a hit or a miss. For internal use.
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
@@ -285,8 +289,8 @@ class Db {
   // deletes the key.
   bool SetExpiry(std::string_view key, int64_t at_ms);
   bool ClearExpiry(std::string_view key);  // Returns true if the key had an expiry.
-  // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
-  // missing. Requires both stripes.
+  // Moves the value and its expiry to the key `to`, overwriting that key if it exists. Returns
+  // false if `from` is missing. The caller must hold the stripe locks of both keys.
   bool Rename(std::string_view from, Db& to_db, std::string_view to);
   // Copies the key, and overwrites `to` if it exists. Returns false if `from` is missing.
   bool Copy(std::string_view from, Db& to_db, std::string_view to);
@@ -314,7 +318,8 @@ class Db {
   // So a cursor stays valid across writes, restarts and nodes.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                 std::optional<uint16_t> only_slot = std::nullopt) const;
-  // The following functions need only the slot's stripe, and also see hidden slots (slot_states.h).
+  // The following functions need only the lock of the slot's stripe. They also work on hidden slots
+  // (slot_states.h).
   uint64_t CountInSlot(uint16_t slot) const;
   uint64_t BytesInSlot(uint16_t slot) const;
   // Stops when `visit` returns false.

@@ -22,7 +22,8 @@ class LazyFree {
   std::atomic<size_t> pending_{0};
   std::atomic<uint64_t> freed_{0};
   Mutex start_mu_;
-  ServiceThread thread_{/*tasks_max=*/SIZE_MAX};  // Last, because its tasks use the counters.
+  // Declared last, and so destroyed first, because its tasks use the counters above.
+  ServiceThread thread_{/*tasks_max=*/SIZE_MAX};
 };
 
 }  // namespace kiwi::keyspace

@@ -1,5 +1,5 @@
-// Allocation helpers. Requests are rounded up to jemalloc's size classes, so that the spare bytes
-// can be used and accounted without asking the allocator.
+// Allocation helpers. Requests are rounded up to jemalloc's size classes, so that callers can use
+// and account for the whole allocation without asking the allocator for its size.
 #pragma once
 
 #include <bit>
@@ -47,8 +47,8 @@ T* ResizeArray(T* items, size_t old_count, size_t count) {
   return static_cast<T*>(moved);
 }
 
-// Halves the capacity of a vector that is at most a quarter full. Shrinking as soon as it is half
-// full could reallocate each time one element is added and removed.
+// Halves the capacity of a vector that is at most a quarter full. With a threshold of one half,
+// alternately adding and removing one element could cause a reallocation every time.
 template <typename T>
 void ShrinkIfSparse(std::vector<T>* items) {
   if (items->size() * 4 > items->capacity()) return;

@@ -31,15 +31,15 @@ constexpr bool HasPassed(int64_t at_ms, int64_t now_ms) {
   return at_ms != kNoExpiry && at_ms <= now_ms;
 }
 
-// A key and its value. Read-only outside keyspace/. A pointer is valid while the key's stripe is
-// locked, and until the next change to the same key, which may move the object.
+// A key and its value. Read-only outside keyspace/. A pointer to an Object is valid only while the
+// key's stripe is locked, and only until the key's next change, which may move the object.
 class Object {
  public:
   Object(const Object&) = delete;
   Object& operator=(const Object&) = delete;
 
   Type type() const { return static_cast<Type>(type_encoding_ & 0x0f); }
-  // Returns the name for OBJECT ENCODING: int, embstr, listpack, quicklist …
+  // Returns the name for OBJECT ENCODING, such as int, embstr, listpack or quicklist.
   std::string_view encoding_name() const;
   std::string_view key() const { return {data() + KeyOffset(), key_size()}; }
   bool has_expiry() const { return (flags_ & kExpiryFlag) != 0; }
@@ -74,7 +74,7 @@ class Object {
   struct Shape {
     Type type = Type::kString;
     uint8_t encoding = 0;   // numbered per type, below 16
-    bool raw = false;       // a short string that OBJECT ENCODING calls raw, as after APPEND
+    bool raw = false;       // OBJECT ENCODING reports "raw" for this short string, as after APPEND.
     bool has_body = false;  // the value is stored outside the object
     bool has_expiring_fields = false;  // set_body derives this from the body
     int64_t expire_at_ms = kNoExpiry;
@@ -87,8 +87,8 @@ class Object {
   // Returns the size that New would allocate.
   static size_t SizeFor(const Shape& shape, size_t key_size, size_t value_size);
 
-  // Changes the shape and value size in place. Returns false, and changes nothing, if the size
-  // class would change or the key would move.
+  // Changes the shape and value size in place. Returns false, and changes nothing, if that would
+  // need a different allocation size class or would shift the key's bytes within the object.
   bool ReuseAs(const Shape& shape, size_t value_size);
 
   Shape shape() const {

@@ -24,7 +24,8 @@ void Prefetch::Add(int db, uint16_t slot, const Hashes& hashes) {
   keys_[count_++] = {.table = table, .leaf = nullptr, .hashes = hashes};
 }
 
-// Reuses the slot and hash of the previous key, since many pipelines work on one key.
+// If `key` equals the previous key, its slot and hash are reused, because many pipelines work on a
+// single key.
 void Prefetch::Add(int db, std::string_view key, std::string_view element) {
   if (count_ == 0 || key != last_key_) {
     last_key_ = key;

@@ -17,7 +17,7 @@ class Leaf;
 class Object;
 class SlotTable;
 
-// May be used only by the applier, or by a thread that holds the keys' stripes.
+// May be used only by the applier, or by a thread that holds the keys' stripe locks.
 class Prefetch {
  public:
   // Batch size: slightly more than the number of cache misses that the processor can overlap.
@@ -26,7 +26,7 @@ class Prefetch {
   // Hashes computed with the keyspace's seed.
   struct Hashes {
     uint64_t key;
-    uint64_t element;  // element to be looked up; 0 for none
+    uint64_t element;  // hash of the collection element to look up; 0 for none
   };
   // These compute the hashes for Add ahead of time. Any thread may call them, without a lock.
   static Hashes HashesOf(const Keyspace& keyspace, std::string_view key, std::string_view element);
@@ -55,7 +55,7 @@ class Prefetch {
   Keyspace& keyspace_;
   size_t added_ = 0;
   size_t count_ = 0;           // used part of keys_, without duplicates
-  std::string_view last_key_;  // last key that was added as text
+  std::string_view last_key_;  // the key most recently passed to Add as a string
   uint16_t last_slot_ = 0;
   uint64_t last_hash_ = 0;
   std::array<Key, kKeysMax> keys_;

@@ -19,8 +19,8 @@
 
 namespace kiwi::keyspace {
 
-// Notified by the thread that makes a change, which holds all stripes. Must be quick, and must take
-// no stripe lock.
+// Called on the thread that changes a record, with all stripe locks held. The callbacks must be
+// quick, and must not take a stripe lock.
 class RecordListener {
  public:
   virtual ~RecordListener() = default;

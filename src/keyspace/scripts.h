@@ -1,8 +1,8 @@
-// Stores scripts, by their SHA-1, and function libraries. They are replicated state, like the keys.
-// This file only keeps their source; commands/scripting runs it.
+// Stores scripts (keyed by SHA-1) and function libraries. Both are replicated state, like the keys.
+// This file only stores their source code; commands/scripting executes it.
 //
-// A node also caches, without replicating them, the scripts that it has run and that never wrote.
-// EVALSHA finds such a script only on that node.
+// Each node also keeps an unreplicated cache of scripts that it has run and that have never written
+// anything. EVALSHA finds such a script only on that node.
 #pragma once
 
 #include <array>
@@ -28,10 +28,10 @@ namespace kiwi::keyspace {
 // the next call. Thread-safe.
 struct ProgramHabits {
   std::atomic<bool> writes{false};
-  std::atomic<bool> other_keys{false};  // uses keys that its caller does not name
+  std::atomic<bool> other_keys{false};  // accesses keys that the caller did not declare
   std::atomic<bool> slow{true};         // too slow for a net loop, or has not run yet
-  // Memory that the last applied call added beyond the size of its arguments. Measured only while
-  // maxmemory is set; UINT64_MAX until the first measurement.
+  // How much the last applied call increased memory usage, beyond the size of its arguments.
+  // Measured only while maxmemory is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
 };
 
@@ -60,7 +60,7 @@ struct StoredFunction {
 struct StoredLibrary : StoredProgram {
   StoredLibrary(std::string_view t, std::string_view n) : StoredProgram(t), name(n) {}
   const std::string name;
-  std::vector<StoredFunction> functions;  // set before the library is shared
+  std::vector<StoredFunction> functions;  // Filled in before other threads can see the library.
 };
 
 using ScriptRef = std::shared_ptr<const StoredScript>;
@@ -79,7 +79,7 @@ class ScriptStore {
   };
   Found Find(std::string_view sha) const;
   Found FindText(std::string_view text) const;
-  // Caches a script on this node only, unless it is already stored.
+  // Adds a script to this node's unreplicated cache, unless it is already stored.
   void Remember(const ScriptRef& script);
   size_t script_count() const;
 
@@ -97,13 +97,13 @@ class ScriptStore {
 
   // Stores a script. If this node already had it, returns the existing object.
   ScriptRef Add(const ScriptRef& script);
-  // Like Add, but stores the script only on its second call, and only if fewer than kSeenOnceMax
-  // other new scripts came in between. Some clients embed their values in the script's text, so
-  // their scripts never repeat and would only fill the memory.
+  // Like Add, but stores a script only the second time it is seen, and only if fewer than
+  // kSeenOnceMax other new scripts were seen in between. Some clients embed their values in the
+  // script's text, so their scripts never repeat and would only waste memory.
   ScriptRef AddRepeated(const ScriptRef& script);
   void Flush();
-  // Stores a library, replacing one of the same name. Its functions must not exist in any other
-  // library.
+  // Stores a library, replacing any library of the same name. No other library may have a function
+  // with the same name as one of its functions.
   void PutLibrary(LibraryRef library);
   // Returns false if there is no such library.
   bool RemoveLibrary(std::string_view name);
@@ -113,7 +113,7 @@ class ScriptStore {
   struct State {
     std::vector<ScriptRef> scripts;
     std::vector<LibraryRef> libraries;
-    std::vector<std::string> seen_once;  // SHA-1s for AddRepeated, oldest first
+    std::vector<std::string> seen_once;  // SHA-1s that AddRepeated has seen once, oldest first
     bool empty() const { return scripts.empty() && libraries.empty() && seen_once.empty(); }
   };
   State Capture() const;

@@ -16,7 +16,7 @@
 
 namespace kiwi::keyspace {
 
-// The longest string that proto-max-bulk-len may allow: it has to fit into one log entry.
+// The upper bound for proto-max-bulk-len, because a string has to fit into one log entry.
 inline constexpr int64_t kStringBytesMax = int64_t{1} << 30;
 
 // Upper bound for apply-work-limit and apply-growth-limit, low enough that sums of them cannot
@@ -64,8 +64,8 @@ inline constexpr int64_t kSubkeyChannels =
 struct KeyspaceOptions {
   int64_t databases = 16;
   uint64_t hash_seed = 0;  // replicated; chosen at random when the cluster is created
-  // Limits of the packed encodings. They decide when a value changes its encoding, and with it the
-  // order of its fields.
+  // Size limits for the packed encodings. They decide when a value is converted to another
+  // encoding, which also affects the order of its elements.
   int64_t hash_max_listpack_entries = 512;
   int64_t hash_max_listpack_value = 64;
   int64_t set_max_intset_entries = 512;

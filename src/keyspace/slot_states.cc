@@ -9,8 +9,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The record holds the version, and then three values for each run of equal slots: the state, the
-// log index of the last move, and the length.
+// The record holds the version, followed by the run-length encoded slot states. Each run has three
+// values: the state, the log index of the last migration, and the number of slots.
 constexpr std::string_view kSlotStatesRecord = "shard:slots";
 
 std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,
@@ -26,7 +26,8 @@ std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,
   return text;
 }
 
-// Returns the version. Slots that a malformed record does not describe count as foreign.
+// Decodes the record into *table and *moved_at, and returns its version. If the record is
+// malformed, the slots that it fails to describe are set to kForeign.
 uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table,
                           std::vector<uint64_t>* moved_at) {
   table->fill(SlotState::kForeign);

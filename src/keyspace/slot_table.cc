@@ -22,15 +22,15 @@ namespace kiwi::keyspace {
 
 namespace {
 
-// Leaf capacities that fill jemalloc's size classes of 48, 64, 96 … bytes. Beyond these, the
-// capacity doubles.
+// Leaf capacities that fill jemalloc's size classes (48, 64, 96 bytes and so on). Beyond the last
+// one, the capacity doubles.
 constexpr std::array<uint8_t, 9> kSteps = {3, 5, 8, 12, 16, 19, 23, 26, 32};
 constexpr unsigned kStepMax = 24;
 
 constexpr int64_t kDueEpochMs = 1577836800000;  // 2020-01-01T00:00:00Z
 constexpr int kDueShift = 8;
 
-// Returns a bit mask of the 16 bytes at p that equal b.
+// Compares the 16 bytes at `p` with `b`. Bit i of the result is set if p[i] == b.
 uint32_t MatchGroup(const uint8_t* p, uint8_t b) {
 #if defined(__SSE2__)
   const __m128i group = _mm_loadu_si128(reinterpret_cast<const __m128i*>(p));
@@ -209,8 +209,8 @@ Leaf* SlotTable::AddLeaf(uint64_t hash) {
   return leaf;
 }
 
-// Refuses a split that would make the directory large compared with the number of keys, which
-// deliberate hash collisions could cause. The leaf then grows beyond kSplitCount instead.
+// Returns false if a split would make the directory large compared with the number of keys, as
+// deliberate hash collisions could. The leaf then grows beyond kSplitCount instead.
 bool SlotTable::MaySplit(const Leaf& leaf) const {
   if (leaf.depth() >= kDepthMax) return false;
   return leaf.depth() < depth_ || DirectorySize() <= 64 + size_t{count_} * 2;

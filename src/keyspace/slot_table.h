@@ -1,10 +1,11 @@
-// The keys of one slot of one database, in an extendible hash table.
+// An extendible hash table that holds one database's keys for one hash slot.
 //
-// The top bits of a key's seeded hash index a directory of pointers to small leaves. A full leaf
-// splits in two by the next bit, and the directory doubles when a leaf needs more bits than it has.
-// So growth rehashes only one leaf at a time, never the whole table. Because the leaves are ordered
-// by hash, a hash value identifies a position in the table regardless of insertions and removals.
-// SCAN, cursors and checkpoints rely on that to resume after they have released the lock.
+// The top bits of a key's seeded hash select an entry in a directory, which points to a small leaf.
+// A full leaf splits in two by the next hash bit, and the directory doubles when a leaf needs more
+// bits than the directory uses. So growth rehashes only one leaf at a time, never the whole table.
+// Because the leaves are ordered by hash, a hash value identifies a position in the table
+// regardless of insertions and removals. SCAN, cursors and checkpoints rely on that to resume after
+// they have released the lock.
 #pragma once
 
 #include <atomic>
@@ -25,7 +26,7 @@ namespace kiwi::keyspace {
 inline constexpr uint32_t kNeverDue = 0xffffffff;
 
 // Compresses an expiry time to 32 bits: units of 256 ms since 2020, rounded down and saturating.
-// That suffices, since a leaf's header needs only a lower bound.
+// The lost precision does not matter, because Leaf::min_due is only a lower bound.
 uint32_t DueUnits(int64_t at_ms);
 
 class alignas(8) Leaf {
@@ -38,7 +39,7 @@ class alignas(8) Leaf {
   // Reallocates the leaf for at least `capacity` objects, which must not be less than count(). Old
   // pointers to the leaf become invalid.
   static Leaf* Resize(Leaf* leaf, size_t capacity);
-  // Returns the smallest capacity that holds n objects.
+  // Returns the smallest supported leaf capacity that is at least n.
   static size_t CapacityFor(size_t n);
 
   size_t count() const { return count_; }
@@ -61,10 +62,11 @@ class alignas(8) Leaf {
   void Add(uint64_t hash, Object* object);     // Requires count() < capacity().
   void RemoveAt(size_t i);                     // The last object fills the gap.
 
-  // Each object has an "unsaved" mark, which is set while checkpoint number marked_for() still has
-  // to save the object (see ObjectSaver). For any later checkpoint, all objects count as unsaved.
-  // Marks move with their objects, and a new object has none. Marks are written under the stripe's
-  // exclusive lock, or by the single checkpoint writer under the shared lock.
+  // Each object has an "unsaved" mark, which means that the checkpoint numbered marked_for() still
+  // has to save the object (see ObjectSaver). If a later checkpoint has begun, the marks are stale
+  // and all objects count as unsaved. A mark moves with its object, and a newly added object is
+  // unmarked. Marks are written under the stripe's exclusive lock, or by the single checkpoint
+  // writer under the shared lock.
   static constexpr size_t kMarksMax = 32;
   uint32_t marked_for() const { return marked_for_; }
   bool any_unsaved() const { return unsaved_ != 0; }
@@ -80,9 +82,9 @@ class alignas(8) Leaf {
     unsaved_ = 0;
   }
 
-  // A lower bound, in DueUnits, on the expiry times of all keys and fields, or kNeverDue. Lowered
-  // under the exclusive lock. Recomputed under the shared lock, which is safe because all threads
-  // compute the same value.
+  // A lower bound, in DueUnits, on the expiry times of the leaf's keys and hash fields, or
+  // kNeverDue. Lowering it requires the exclusive stripe lock. Recomputing it needs only the shared
+  // lock, because concurrent threads all compute the same value.
   uint32_t min_due() const { return min_due_.load(std::memory_order_relaxed); }
   void LowerMinDue(uint32_t due) {
     if (due < min_due()) min_due_.store(due, std::memory_order_relaxed);
@@ -145,15 +147,15 @@ class SlotTable {
   void Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash);
   // Requires !NeedsSplit(hash). Returns the leaf, which may have moved.
   Leaf* Insert(uint64_t hash, Object* object);
-  // Removes the i-th object, which the caller then owns, from the leaf for `hash`. Returns the
-  // leaf, which may move.
+  // Removes the i-th object from the leaf that covers `hash`, and passes its ownership to the
+  // caller. Returns the leaf, which may have been reallocated.
   Leaf* RemoveAt(uint64_t hash, size_t i);
 
   // Visits the leaves in hash order, starting with the one that covers `from`, until `visit`
   // returns false.
   void ForEachLeaf(uint64_t from, FunctionRef<bool(uint64_t first_hash, Leaf& leaf)> visit) const;
-  // Installs a leaf from a checkpoint, deepening the directory as needed. Returns false if it
-  // overlaps another.
+  // Installs a leaf that was loaded from a checkpoint, growing the directory as needed. Returns
+  // false if its hash range overlaps another leaf's.
   bool Install(uint64_t first_hash, Leaf* leaf);
 
   size_t directory_bytes() const;
@@ -167,7 +169,7 @@ class SlotTable {
   Leaf* Resized(uint64_t hash, Leaf* leaf, size_t capacity);
 
   union {
-    Leaf* leaf_ = nullptr;  // depth_ == 0
+    Leaf* leaf_ = nullptr;  // the only leaf, while depth_ is 0
     Leaf** directory_;
   };
   uint32_t count_ = 0;

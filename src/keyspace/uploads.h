@@ -1,8 +1,9 @@
-// Large arguments are sent through the log in pieces, ahead of the command that uses them, so that
-// no log entry is large. Uploads are replicated state, and part of checkpoints and snapshots.
+// An upload is a large argument that is sent through the log in pieces, ahead of the command that
+// uses it, so that no log entry is large. Uploads are replicated state, and are included in
+// checkpoints and snapshots.
 //
-// An upload belongs to the stripe of its id, as if that were a key. All functions require that
-// stripe, exclusively for changes. Only the applier makes changes.
+// An upload's id is mapped to a stripe as if it were a key. All functions require that stripe's
+// lock, in exclusive mode for changes. Only the applier makes changes.
 #pragma once
 
 #include <array>
@@ -35,12 +36,12 @@ class Uploads {
     uint64_t offset = 0;  // 0 for the first piece
     std::string_view bytes;
   };
-  // Appends a piece, and returns how many bytes the upload now has. Ignores a piece whose offset is
-  // not the upload's current size, so resending is safe.
+  // Appends a piece, and returns how many bytes the upload has received so far. Ignores a piece
+  // whose offset differs from the number of bytes already received, so resending is safe.
   uint64_t Append(const Piece& piece, int64_t now_ms);
   // Returns false if there is no such upload.
   bool Drop(std::string_view id);
-  bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // any thread
+  bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // Thread-safe.
   // Returns true if an upload is open and pieces are still arriving. Thread-safe.
   bool AnyActive(int64_t now_ms) const {
     constexpr int64_t kIdleMs = 2000;
@@ -49,7 +50,8 @@ class Uploads {
   // Appends the ids of the stripe's uploads that have received no piece for kPatienceMs.
   void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
-  // Lends uploads to one command. The uploads that it takes are freed when the Loan is destroyed.
+  // Holds uploads for the duration of one command. Uploads obtained with Take are freed when the
+  // Loan is destroyed.
   class Loan {
    public:
     explicit Loan(Keyspace& keyspace);
@@ -63,8 +65,8 @@ class Uploads {
    private:
     Uploads& uploads_;
   };
-  // If `bytes` is exactly an upload that the current Loan has taken, returns a new reference to its
-  // Blob, so that a value of up to 512 MB need not be copied. Otherwise returns null.
+  // If `bytes` spans exactly one upload held by the current Loan, returns a new reference to that
+  // upload's Blob, so that a value of up to 512 MB need not be copied. Otherwise returns null.
   Blob* Adopt(std::string_view bytes) const;
 
   // --- checkpoints; all stripes held ---

@@ -40,13 +40,14 @@ class StringSink final : public ValueSink {
 // Streams a large value out of a checkpoint. Each method returns false if the input ends early.
 class ValueSource {
  public:
-  // Replaces the string with the next bytes, or returns false at the end.
+  // A callback that overwrites its argument with the next chunk of input, or returns false at the
+  // end.
   using Next = std::function<bool(std::string*)>;
   explicit ValueSource(Next next) : next_(std::move(next)) {}
   ValueSource(const ValueSource&) = delete;
   ValueSource& operator=(const ValueSource&) = delete;
 
-  // The view is valid until the next call.
+  // Consumes `size` bytes and points *bytes at them. The view is valid until the next call.
   bool Get(size_t size, std::string_view* bytes) {
     while (left() < size) {
       if (!next_(&more_)) return false;
@@ -72,7 +73,7 @@ class ValueSource {
     }
     return false;
   }
-  // Copies any number of bytes without buffering them all.
+  // Copies the next `size` bytes to `to`, without buffering them all at once.
   bool CopyTo(char* to, size_t size) {
     std::string_view part;
     while (size > 0) {

@@ -15,7 +15,7 @@ constexpr size_t kHashedValueBytesMax = 256;
 // Checksums are kept for this many recent entries. Check ignores a sample of an older entry.
 constexpr size_t kEntriesMax = 2048;
 
-// Mixes `number` into `hash`. Changing only one of the two always changes the result.
+// Mixes `number` into `hash`. The result always changes if exactly one of the two arguments does.
 uint64_t Mix(uint64_t hash, uint64_t number) {
   hash = (hash ^ number) * 0x9e3779b97f4a7c15;
   return hash ^ (hash >> 32);

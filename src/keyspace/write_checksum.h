@@ -2,8 +2,8 @@
 // so a difference proves that their data have diverged (docs/decisions/052-divergence-checks.md).
 //
 // The checksum is a sum of hashes, so the order of the changes within an entry does not matter. Add
-// only facts that follow from the log: no replies, access times or memory sizes. Logs and
-// checkpoints store the values, so a change of the formula needs a feature level.
+// only data that the log fully determines: no replies, access times or memory sizes. Checksums are
+// stored in the log and in checkpoints, so changing the formula requires a new feature level.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ struct ChecksumSample {
   bool SameEntry(const ChecksumSample& other) const {
     return index == other.index && term == other.term;
   }
-  // Returns true if different values would prove a divergence.
+  // Returns true if the two samples must have equal checksums unless the nodes have diverged.
   bool Comparable(const ChecksumSample& other) const {
     return SameEntry(other) && since == other.since;
   }
@@ -38,16 +38,16 @@ struct ChecksumSample {
   bool operator==(const ChecksumSample&) const = default;
 };
 
-// Only the thread that applies entries calls the methods, except for history().
+// All methods except history() must be called on the thread that applies entries.
 class WriteChecksum {
  public:
   static constexpr size_t kSamplesMax = 32;
 
-  // Adds a changed key. The checksum covers its type, its expiry, and either its value (if small)
-  // or its size. `key_hash` is seeded with the keyspace's seed. `object` is null if the key was
-  // removed.
+  // Adds a changed key to the checksum: its type, its expiry time, and either its value (if small)
+  // or the value's size. `key_hash` must be computed with the keyspace's seed. `object` is null if
+  // the key was removed.
   void AddChange(uint64_t log_index, int db, uint64_t key_hash, const Object* object);
-  // Adds the arguments of a write that a script has called.
+  // Adds the arguments of a write command that a script has issued.
   void AddScriptWrite(uint64_t log_index, std::span<const std::string_view> args);
   // Adds `outcome`, a number that identifies how a script ended.
   void AddScriptEnd(uint64_t log_index, uint64_t outcome);
@@ -56,10 +56,11 @@ class WriteChecksum {
   // log. Values from before and after a reset are never compared. If nodes reset at different
   // indexes, the leader logs another reset that all of them apply.
   void Restart(uint64_t log_index) KIWI_EXCLUDES(mu_);
-  // Records the value at the end of an entry.
+  // Records the checksum at the end of a log entry.
   void EndEntry(uint64_t index, uint64_t term) KIWI_EXCLUDES(mu_);
-  // Compares a checksum that a leader has written to the log with this node's value at the same
-  // entry, and records the result for history(). Does nothing if that entry is too old.
+  // Compares a checksum that a leader has written to the log with this node's checksum for the same
+  // entry, and records the result for history(). Does nothing if the entry is so old that this node
+  // no longer has its checksum.
   void Check(const ChecksumSample& logged) KIWI_EXCLUDES(mu_);
 
   // A checkpoint stores state(), and Load continues from it.
@@ -67,9 +68,10 @@ class WriteChecksum {
   void Load(const ChecksumSample& state) KIWI_EXCLUDES(mu_);
 
   struct History {
-    // This node's values at the latest checks and at the last entry, oldest first. Never empty.
+    // This node's checksums at the most recently checked entries and at the last applied entry,
+    // oldest first. Never empty.
     std::vector<ChecksumSample> samples;
-    bool unchecked_writes = false;  // The value has changed since the last logged check.
+    bool unchecked_writes = false;  // The checksum has changed since the last logged check.
     bool differs_from_log = false;  // The last comparable logged checksum differed from ours.
   };
   // Any thread may call this.

@@ -133,8 +133,8 @@ void ReplyEntries(Context& ctx, CommandLogKind kind, size_t count) {
   }
 }
 
-// Parses the log's name, the last argument of COMMANDLOG. SLOWLOG implies "slow". Returns false
-// after writing an error.
+// Parses the log name, which is the last argument of COMMANDLOG. For SLOWLOG, the name is always
+// "slow". On failure, writes an error reply and returns false.
 bool LogKindArg(Context& ctx, CommandLogKind* kind) {
   static constexpr std::string_view kNames[kCommandLogKinds] = {"slow", "large-request",
                                                                 "large-reply"};

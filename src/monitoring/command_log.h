@@ -1,5 +1,5 @@
-// The logs of COMMANDLOG and SLOWLOG: the last commands whose duration, request or reply reached a
-// threshold.
+// The logs behind COMMANDLOG and SLOWLOG. They hold the most recent commands whose duration,
+// request size or reply size reached a threshold.
 #pragma once
 
 #include <array>
@@ -46,14 +46,14 @@ class CommandLog {
     const int64_t threshold = threshold_.load(std::memory_order_relaxed);
     return threshold >= 0 && amount >= threshold;
   }
-  // Adds an entry, with `args` truncated to kArgsMax and kArgBytesMax. The caller must have
-  // redacted secrets (commands/core/redact.h).
+  // Adds an entry. `args` is truncated to kArgsMax arguments of kArgBytesMax bytes each. The caller
+  // must have redacted secrets (commands/core/redact.h).
   void Record(std::span<const std::string_view> args, int64_t amount, int64_t unix_s,
               std::string_view client_address, std::string_view client_name);
 
   std::vector<CommandLogEntry> Newest(size_t count_max) const;  // Newest first.
   size_t length() const;
-  void Reset();  // Ids keep increasing.
+  void Reset();  // Removes all entries. Entry ids are not reset.
 
  private:
   std::atomic<int64_t> threshold_{-1};
@@ -71,15 +71,16 @@ class CommandLogs {
   std::array<CommandLog, kCommandLogKinds> logs_;
 };
 
-// Passes the slow and large calls that CommandRecorder reports to the command logs and the latency
-// monitor. Thread-safe.
+// Receives slow and large calls from CommandRecorder, and passes them to the command logs and the
+// latency monitor. Thread-safe.
 class SlowCallRecorder {
  public:
-  // The collaborators must outlive all calls to this object.
+  // The objects passed in must stay alive as long as this object is used.
   SlowCallRecorder(request::CommandRecorder* recorder, CommandLogs* logs, LatencyMonitor* latency,
                    Clock* clock);
 
-  // A negative threshold turns its log off, and a `latency_ms` of 0 turns the monitor off.
+  // A negative threshold disables the corresponding log. A `latency_ms` of 0 disables the latency
+  // monitor.
   struct Thresholds {
     int64_t slow_us = -1;
     int64_t request_bytes = -1;

@@ -25,8 +25,8 @@ namespace kiwi::monitoring {
 
 namespace {
 
-// Decodes Base64, whose padding is optional. Returns nullopt if `text` has any other character
-// outside the alphabet.
+// Decodes Base64. Trailing padding is optional. Returns nullopt if the rest of `text` contains a
+// character outside the Base64 alphabet.
 std::optional<std::string> DecodeBase64(std::string_view text) {
   while (text.ends_with('=')) text.remove_suffix(1);
   // OpenSSL would decode an '=' at any position as a zero digit.
@@ -43,7 +43,8 @@ std::optional<std::string> DecodeBase64(std::string_view text) {
   return out;
 }
 
-// Returns the text after `scheme`, which is case-insensitive, or nullopt for another scheme.
+// Returns the text that follows the authentication scheme in `header`, or nullopt if the scheme is
+// not `scheme`. The comparison ignores case.
 std::optional<std::string_view> AfterScheme(std::string_view header, std::string_view scheme) {
   if (header.size() <= scheme.size() || header[scheme.size()] != ' ') return std::nullopt;
   const auto same = [](char a, char b) { return (a | 0x20) == (b | 0x20); };
@@ -164,8 +165,8 @@ Status CannotServe(const HttpOptions& options, const char* reason) {
                                     " (metrics.bind, metrics.port)"};
 }
 
-// Opens the listening socket, which libmicrohttpd then owns. The library could bind it too, but
-// would not say why that failed.
+// Opens the listening socket, which libmicrohttpd then owns. The library could open the socket
+// itself, but it would not report why binding failed.
 Result<int> ListenForHttp(const HttpOptions& options) {
   sockaddr_storage address =
       ToSocketAddress(options.bind, options.port).value_or(sockaddr_storage{});
@@ -196,8 +197,8 @@ struct HttpEndpoint::Impl {
     int fd = -1;
     PeerSource source = 0;
     std::shared_ptr<const GatewayClient> gateway;
-    std::optional<bool> authorized;  // Set once the request's credentials were checked.
-    int64_t resume_ms = 0;           // 0 unless the connection is suspended.
+    std::optional<bool> authorized;  // Empty until the request's credentials have been checked.
+    int64_t resume_ms = 0;  // When to resume the suspended connection; 0 if it is not suspended.
     bool evicted = false;
 
     Evictable AsEvictable() const {
@@ -220,8 +221,8 @@ struct HttpEndpoint::Impl {
   static void OnConnection(void* self, MHD_Connection* connection, void** context,
                            MHD_ConnectionNotificationCode what);
   void EvictIfFull() KIWI_REQUIRES(mu);
-  // Returns nullopt if the connection was suspended. libmicrohttpd repeats the call after resuming
-  // it.
+  // Returns the response, or nullopt if the connection was suspended to delay it. libmicrohttpd
+  // calls the request handler again once the connection is resumed.
   std::optional<HttpAnswer> AnswerTo(MHD_Connection* connection, std::string_view method,
                                      std::string_view path) KIWI_EXCLUDES(mu);
   std::optional<int> Admit(MHD_Connection* connection, Audience audience) KIWI_EXCLUDES(mu);
@@ -239,7 +240,7 @@ struct HttpEndpoint::Impl {
   CondVar resumer_needed;
   bool stopping KIWI_GUARDED_BY(mu) = false;
   std::vector<Client> clients KIWI_GUARDED_BY(mu);  // Oldest first.
-  // The clients passed to AddClient, by descriptor, until OnConnection takes them.
+  // Clients passed to AddClient wait here, keyed by file descriptor, until OnConnection takes them.
   std::map<int, std::shared_ptr<const GatewayClient>> added KIWI_GUARDED_BY(mu);
   Credentials credentials KIWI_GUARDED_BY(mu);
   RateLimit tools KIWI_GUARDED_BY(mu);
@@ -271,8 +272,8 @@ void HttpEndpoint::Impl::EvictIfFull() {
   if (open.size() < static_cast<size_t>(options.connections_max)) return;
   std::vector<Evictable> evictable(open.size());
   std::ranges::transform(open, evictable.begin(), &Client::AsEvictable);
-  // Only shut the socket down. libmicrohttpd then sees the end of the stream, and closes the
-  // connection.
+  // Shut the socket down, but do not close it. libmicrohttpd then sees the end of the stream, and
+  // closes the connection itself.
   Client& client = *open[ChooseEvicted(evictable)];
   client.evicted = true;
   shutdown(client.fd, SHUT_RDWR);
@@ -302,9 +303,9 @@ void HttpEndpoint::Impl::ResumeUntilStopped() {
   }
 }
 
-// Returns 200, the HTTP status of the refusal, or nullopt if the connection was suspended. Only
-// authorized requests count against the rate limits, so that unauthenticated connections cannot use
-// them up.
+// Returns 200 if the request is admitted, an HTTP error status if it is refused, or nullopt if the
+// connection was suspended. Only authorized requests count against the rate limits, so that
+// unauthenticated connections cannot use them up.
 std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
   if (audience == Audience::kAnybody) return 200;
   const char* const header =
@@ -313,8 +314,8 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
   Client& client = *std::ranges::find(clients, connection, &Client::connection);
   if (!client.authorized) {
     client.authorized = Authorized(credentials, header != nullptr ? header : "");
-    // A request without credentials is not throttled, because it is not a guess, and every browser
-    // starts with one.
+    // Do not delay a request that has no credentials: it is not a password guess, and a browser's
+    // first request never has any.
     const int64_t now_ms = NowMs();
     const int64_t delay_ms =
         header != nullptr ? logins.Count(client.source, *client.authorized, now_ms) : 0;
@@ -388,7 +389,8 @@ Status HttpEndpoint::Start() {
     KIWI_ASSIGN_OR_RETURN(fd, ListenForHttp(options));
   }
 
-  // The limit is twice connections_max, because evicted connections count until they are closed.
+  // libmicrohttpd's connection limit is twice connections_max, because the library counts evicted
+  // connections until they are closed.
   impl_->daemon = MHD_start_daemon(
       flags, static_cast<uint16_t>(options.port), nullptr, nullptr, &Impl::OnRequest, impl_.get(),
       MHD_OPTION_NOTIFY_CONNECTION, &Impl::OnConnection, impl_.get(), MHD_OPTION_CONNECTION_LIMIT,
@@ -400,8 +402,8 @@ Status HttpEndpoint::Start() {
   return {};
 }
 
-// Joins the resumer first, which resumes all connections, because libmicrohttpd cannot stop while
-// one is suspended.
+// libmicrohttpd cannot stop while a connection is suspended. So first join the resumer thread,
+// which resumes all connections before it exits.
 void HttpEndpoint::Stop() {
   {
     MutexLock lock(impl_->mu);

@@ -4,8 +4,9 @@
 // The damage that a hostile client can do is bounded. A request of more than 8 KiB, or a timeout,
 // closes the connection. Each connection carries one request, and no file is ever read from the
 // disk. Requests beyond the rate limit get a 429 without being processed. The rules in
-// base/unauthenticated.h delay the responses to guessed credentials, and choose which connection to
-// evict when a new one arrives at the limit, so slow clients cannot lock out a fast one.
+// base/unauthenticated.h delay responses to clients that are guessing credentials. They also choose
+// which connection to evict when the connection limit is reached, so that slow clients cannot lock
+// out a fast one.
 #pragma once
 
 #include <atomic>
@@ -24,9 +25,10 @@ namespace kiwi::monitoring {
 
 // --- access ---
 
-// A request must carry "Bearer <token>" in its Authorization header, or "Basic …" with the user and
-// a password. Either is enough if both are set. If neither is set, every request is accepted. A
-// browser cannot send a bearer token, so a token also counts as the password of any user.
+// The credentials that the endpoint accepts. A request's Authorization header must hold either
+// "Bearer <token>", or "Basic ..." with the user and a password. If both kinds are configured,
+// either one is enough. If neither is, every request is accepted. A browser cannot send a bearer
+// token, so a token is also accepted as the Basic password for any user name.
 struct Credentials {
   std::string user;
   std::vector<std::string> passwords = {};  // Any of them is accepted.
@@ -34,8 +36,8 @@ struct Credentials {
   bool empty() const { return passwords.empty() && tokens.empty(); }
 };
 
-// `header` is the value of the Authorization header, or empty. Secrets are compared in constant
-// time.
+// Returns true if `header` satisfies the credentials. `header` is the value of the Authorization
+// header, or empty if there is none. Secrets are compared in constant time.
 bool Authorized(const Credentials& credentials, std::string_view header);
 
 // Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
@@ -63,13 +65,14 @@ struct HttpOptions {
   int port = 0;                      // 0 picks a free port.
   Credentials credentials;           // Required if other machines can reach `bind`.
   int64_t requests_per_second = 50;  // Limits authorized requests. 0 for no limit.
-  bool behind_gateway = false;       // A TLS gateway listens instead, and calls AddClient.
+  // If true, a TLS gateway owns the port and passes connections to AddClient.
+  bool behind_gateway = false;
   int connections_max = 32;
   int timeout_s = 2;  // Closes a connection that is idle for this long.
 };
 
-// Returns kConfig if the address is malformed, or if other machines could reach it without
-// credentials.
+// Returns kConfig if the bind address is malformed, or if it is reachable from other machines and
+// no credentials are set.
 Status CheckBind(const HttpOptions& options);
 
 struct HttpAnswer {
@@ -86,7 +89,7 @@ struct HttpStats {
   uint64_t refused = 0;       // 404 and 405
 };
 
-// The client on whose behalf a gateway forwards bytes.
+// Identifies the remote client behind a connection that the TLS gateway forwards.
 struct GatewayClient {
   explicit GatewayClient(PeerSource from) : source(from) {}
   const PeerSource source;
@@ -98,7 +101,8 @@ class HttpEndpoint {
  public:
   enum class Audience : uint8_t {
     kTools,
-    // Browsers have a separate rate limit, so that open status pages cannot make a scrape fail.
+    // Browsers have their own rate limit, so that status pages left open cannot make a metrics
+    // scrape fail.
     kBrowsers,
     // For health probes. No credentials are needed and no rate limit applies, so that other clients
     // cannot make a probe fail. The response must be cheap and must not reveal any secret.
@@ -134,8 +138,9 @@ class HttpEndpoint {
   std::unique_ptr<Impl> impl_;
 };
 
-// Returns the routes of the status page: "/", the static files that the build embeds in the program
-// (the folder `page` and Chart.js), and /page/metrics, which the page polls and `scrape` answers.
+// Returns the routes for the status page: "/", the static files embedded at build time (the `page`
+// folder and Chart.js), and /page/metrics. The page polls /page/metrics, which is served by
+// `scrape`.
 std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
 
 }  // namespace kiwi::monitoring

@@ -91,7 +91,7 @@ std::string_view WhyWritesWait(raft::Node& node) {
 void StallWatch::Tick(int64_t unix_s) {
   const int64_t write_ns = node_->log_writer().TakeSlowestNs();
   if (latency_->Wants(write_ns)) {
-    // Use Redis's AOF event names, which describe the same waits.
+    // Report Raft log writes under Redis's AOF event names, because they are the same kind of wait.
     const bool always = node_->log_writer().mode() == raft::FsyncMode::kAlways;
     latency_->Record(always ? "aof-fsync-always" : "aof-write", write_ns, unix_s);
   }
@@ -172,7 +172,7 @@ void LatencyReset(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(Monitor(ctx).Reset(ctx.args.subspan(2))));
 }
 
-// Draws one bar for each of the newest samples.
+// LATENCY GRAPH. Draws one bar for each of the newest samples.
 void Graph(Context& ctx) {
   constexpr size_t kColumns = 72;
   constexpr int64_t kHeight = 5;
@@ -253,7 +253,8 @@ void LatencyDoctor(Context& ctx) {
   ctx.reply.Verbatim(text);
 }
 
-// Shows all commands if none is named. A container's name selects all of its subcommands.
+// LATENCY HISTOGRAM. Shows all commands if none is named. Naming a container command, such as
+// CONFIG, selects all of its subcommands.
 void Histogram(Context& ctx) {
   const CommandTable& table = CommandTable::Get();
   std::vector<CommandHistogram> histograms = ctx.server->counters->Histograms();

@@ -1,8 +1,9 @@
-// The latency monitor of LATENCY, and the stall watch that feeds it.
+// The latency monitor behind the LATENCY command, and the StallWatch that feeds it.
 // https://redis.io/docs/management/optimization/latency-monitor
 //
-// The monitor keeps a short history of each event that took longer than a threshold. The events are
-// "command" and "fast-command" (command_log.h), and the waits of writes for the disk or the peers.
+// The monitor keeps a short history of each event that took longer than a threshold. The events
+// "command" and "fast-command" come from command_log.h. The others measure how long writes wait for
+// the disk or for peers.
 #pragma once
 
 #include <atomic>
@@ -42,7 +43,8 @@ struct LatencyEvent {
 class LatencyMonitor {
  public:
   static constexpr size_t kHistoryMax = 160;  // Samples kept per event.
-  static constexpr size_t kEventsMax = 64;    // Further events are ignored.
+  // Limit on distinct event names; new ones are then ignored.
+  static constexpr size_t kEventsMax = 64;
 
   void SetThresholdMs(int64_t ms) { threshold_ms_.store(ms, std::memory_order_relaxed); }
   int64_t threshold_ms() const { return threshold_ms_.load(std::memory_order_relaxed); }
@@ -52,7 +54,8 @@ class LatencyMonitor {
     const int64_t threshold = threshold_ms();
     return threshold > 0 && duration_ns >= threshold * 1'000'000;
   }
-  // Keeps the longest duration of each event in each second.
+  // Records a sample. If an event occurs several times in one second, only the longest duration is
+  // kept.
   void Record(std::string_view event, int64_t duration_ns, int64_t unix_s);
 
   // Returns the events, ordered by name.
@@ -66,8 +69,8 @@ class LatencyMonitor {
   std::map<std::string, LatencyEvent, std::less<>> events_ KIWI_GUARDED_BY(mu_);
 };
 
-// Notices when writes wait for a slow disk, for slow members or for a checkpoint, and reports that
-// to the latency monitor and the log. Not thread-safe.
+// Detects when writes are delayed by a slow disk, slow members or a checkpoint, and reports this to
+// the latency monitor and the server log. Not thread-safe.
 class StallWatch {
  public:
   // The pointers must outlive the watch. `has_peers` is true if commits may depend on other nodes.
@@ -87,9 +90,11 @@ class StallWatch {
   const bool has_peers_;
   int64_t slowest_ns_ = 0;  // The slowest Raft log write since the last warning.
   LogLimiter slow_warnings_{60'000};
-  LogLimiter stall_warnings_{5'000};  // Separate, so that slow writes cannot hide a stall.
-  std::string_view queue_cause_;      // Empty unless writes waited at the last tick.
-  int64_t queue_since_ns_ = 0;        // When queue_cause_ was first seen.
+  // Stalls have their own limiter, so that warnings about slow writes cannot suppress them.
+  LogLimiter stall_warnings_{5'000};
+  // Why writes were waiting at the last tick; empty if they were not.
+  std::string_view queue_cause_;
+  int64_t queue_since_ns_ = 0;  // When queue_cause_ was first seen.
   LogLimiter queue_warnings_{5'000};
 };
 

@@ -97,7 +97,7 @@ void Usage(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(object->memory_bytes()));
 }
 
-// The names in MEMORY STATS, and the fields of INFO that they show.
+// Maps each name in the MEMORY STATS reply to the INFO field that supplies its value.
 constexpr std::pair<std::string_view, std::string_view> kMemoryStats[] = {
     {"peak.allocated", "used_memory_peak"},
     {"total.allocated", "used_memory"},
@@ -139,7 +139,7 @@ void MemoryStats(Context& ctx) {
   ctx.reply.Map(std::size(kMemoryStats) + 2);
   for (const auto& [name, field] : kMemoryStats) {
     const metrics::Value& value = report.Get(metrics::kInfoMemory, field);
-    if (name == "dataset.bytes") {  // Redis lists the key statistics just before it.
+    if (name == "dataset.bytes") {  // Redis lists the key statistics just before dataset.bytes.
       ctx.reply.Bulk("keys.count");
       ctx.reply.Integer(keys);
       ctx.reply.Bulk("keys.bytes-per-key");

@@ -36,7 +36,7 @@ class HttpsGateway {
 
  private:
   void OnAccept(int fd);
-  // Connects a client with the endpoint through a pair of local sockets.
+  // Connects a client to the endpoint through a local socket pair.
   void Serve(const net::Socket& client);
 
   const int64_t timeout_ms_;
@@ -50,7 +50,8 @@ class HttpsGateway {
 
 namespace {
 
-// Copies bytes between a client and the endpoint, and deletes itself when both have closed.
+// Copies bytes between a client and the endpoint, and deletes itself when both connections have
+// closed.
 class HttpBridge final : public net::Connection::Handler {
  public:
   HttpBridge(net::Connection* client, net::Connection* endpoint,

@@ -1,5 +1,5 @@
-// Serves the metrics port (docs/metrics.md), and samples a few key figures for the history. The
-// service has its own threads, so it never delays a request.
+// Serves the metrics port (docs/metrics.md), and periodically samples a few important metrics to
+// keep a history of them. The service has its own threads, so it never delays a client request.
 #pragma once
 
 #include <atomic>
@@ -24,7 +24,7 @@ class HttpsGateway;
 
 struct MetricsOptions {
   HttpOptions http;                                    // Port 0 turns the endpoint off.
-  tls::ClientAuth client_auth = tls::ClientAuth::kNo;  // Only with http.behind_gateway.
+  tls::ClientAuth client_auth = tls::ClientAuth::kNo;  // Used only if http.behind_gateway is set.
   int64_t interval_ms = 1000;
   int64_t retention_s = 300;
 };
@@ -72,7 +72,7 @@ class MetricsService {
   const MetricsOptions options_;
   const Sources sources_;
   Clock* const clock_;
-  std::unique_ptr<HttpEndpoint> http_;   // Null without a port.
+  std::unique_ptr<HttpEndpoint> http_;   // Null if no metrics port is configured.
   std::unique_ptr<HttpsGateway> https_;  // Null without TLS.
   metrics::History history_;
 
@@ -83,8 +83,8 @@ class MetricsService {
   ServiceThread thread_;
 };
 
-// Answers the probes on the metrics port while the server loads its data, which may take minutes.
-// This lets a supervisor tell a node that is loading from one that hangs. Not thread-safe.
+// Answers health probes on the metrics port while the server loads its data, which may take
+// minutes. This lets a supervisor distinguish a loading node from a hung one. Not thread-safe.
 class LoadingEndpoint {
  public:
   LoadingEndpoint();

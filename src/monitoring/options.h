@@ -1,4 +1,4 @@
-// The options of the statistics, the metrics endpoint and tracing.
+// Configuration options for statistics, the metrics endpoint and tracing.
 #pragma once
 
 #include "config/config.h"
@@ -11,10 +11,10 @@ namespace kiwi::monitoring {
 config::Rows MetricsRows(MetricsOptions& o);
 config::Rows TracingRows(TracingOptions& o);
 
-// Adds all rows of this folder.
+// Adds the monitoring options to the configuration table.
 void AddOptions(config::TableBuilder* table);
-// Applies the options now and after each change. Per-slot statistics are kept only with
-// `cluster_enabled`. Call it before threads start.
+// Applies the monitoring options now, and again whenever they change. Per-slot statistics are kept
+// only if `cluster_enabled` is true. Call this before any threads start.
 void FollowOptions(config::Config* config, Services* services, request::Stats* counters,
                    request::StageStats* stages, bool cluster_enabled);
 

@@ -32,7 +32,8 @@ namespace kiwi::monitoring {
 struct OtlpAnswer {
   long status = 0;  // 0 if the collector has not answered.
   std::string body;
-  std::string error;  // Empty after a complete response. Never contains the collector's text.
+  // Empty if a complete response arrived. Never includes text sent by the collector.
+  std::string error;
 };
 
 // Posts requests to a collector over HTTP or HTTPS, with libcurl. It follows no redirects, uses no
@@ -255,7 +256,8 @@ std::string EncodeOtlpSpans(const Span::Attributes& resource, std::span<const Sp
   return request.dump(-1, ' ', false, Json::error_handler_t::replace);
 }
 
-// Returns how many spans an ExportTraceServiceResponse rejects, or 0 if the text is not one.
+// Returns the number of rejected spans that an ExportTraceServiceResponse reports, or 0 if
+// `response` is not such a message.
 size_t CountRejectedSpans(std::string_view response) {
   const Json parsed = Json::parse(response, nullptr, /*allow_exceptions=*/false);
   const auto partial = parsed.find("partialSuccess");
@@ -275,8 +277,8 @@ constexpr int64_t kExportIntervalMs = 200;
 constexpr int64_t kLastExportMs = 200;
 constexpr std::array<int64_t, 2> kRetryPausesMs = {500, 2000};
 
-// Returns true for no answer (0), and for the HTTP statuses that the OTLP specification lists as
-// retryable.
+// Returns true if the collector did not answer (status 0), or if the OTLP specification lists the
+// HTTP status as retryable.
 bool IsRetryable(long status) {
   return status == 0 || status == 429 || (status >= 502 && status <= 504);
 }

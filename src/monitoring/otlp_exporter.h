@@ -20,8 +20,9 @@ namespace kiwi::monitoring {
 class OtlpClient;
 
 struct OtlpTarget {
-  std::string url;           // The path defaults to /v1/traces.
-  std::string headers;       // A secret, in the form of OTEL_EXPORTER_OTLP_HEADERS.
+  std::string url;  // The path defaults to /v1/traces.
+  // HTTP headers, formatted like OTEL_EXPORTER_OTLP_HEADERS. Treat as a secret.
+  std::string headers;
   std::string ca_cert_file;  // If empty, the system's CAs are trusted.
 };
 
@@ -42,7 +43,7 @@ class OtlpExporter {
   OtlpExporter(const OtlpExporter&) = delete;
   OtlpExporter& operator=(const OtlpExporter&) = delete;
 
-  // Enables the queue, if the options name a collector.
+  // If the options name a collector, starts exporting and enables the span queue.
   Status Start(uint64_t node_id);
   // Spends at most a quarter of a second sending the remaining spans.
   void Stop();

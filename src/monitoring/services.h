@@ -1,4 +1,4 @@
-// Creates and connects the services of this folder.
+// Creates the monitoring services and wires them together.
 #pragma once
 
 #include <atomic>
@@ -34,8 +34,8 @@ class MemoryMonitor {
 };
 
 struct Services {
-  // The pointers must outlive the struct. `add_stats` adds the statistics of all features,
-  // including those of this folder.
+  // The objects passed by pointer must outlive this struct. `add_stats` must add the statistics of
+  // all features to a report, including those of the monitoring services themselves.
   Services(const MetricsOptions& options, const MetricsService::Sources& sources,
            request::CommandRecorder* recorder, std::string log_dir,
            std::function<void(metrics::Report&)> add_stats);

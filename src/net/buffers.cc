@@ -20,9 +20,9 @@ namespace kiwi::net {
 namespace {
 
 constexpr size_t kSmallestOwnBlock = 256;
-// The size of a read-ahead block, and the least free space in it that is worth another read. Each
-// block leaves its first kSlabCarryMax bytes free for the incomplete request at the end of the
-// previous block.
+// kAheadBytes is the size of a read-ahead block. A block with fewer than kAheadRoomMin free bytes
+// is not worth another read. Each block leaves its first kSlabCarryMax bytes free for the
+// incomplete request at the end of the previous block.
 constexpr size_t kAheadBytes = size_t{1} << 20;
 constexpr size_t kAheadRoomMin = 4096;
 // Blocks of this size or more are memory-mapped, so that they can grow without being copied.
@@ -216,14 +216,14 @@ constexpr size_t kTakeOverBytes = 4096;
 // Output that the socket has not accepted is stored in pieces of about this size, so that sent
 // bytes can be freed.
 constexpr size_t kOwnPieceBytes = 16 << 10;
-constexpr int kMaxPieces = 64;  // for one writev
+constexpr int kMaxPieces = 64;  // maximum number of iovecs in one system call
 
 }  // namespace
 
 char* OutputArena::Allocate(size_t n) {
   if (n > left_) {
     const size_t size = std::max(n, kBlockBytes);
-    // Left uninitialised on purpose.
+    // Not make_unique, which would needlessly zero the block.
     blocks_.push_back(std::unique_ptr<char[]>(new char[size]));
     next_ = blocks_.back().get();
     left_ = size;
@@ -269,7 +269,8 @@ void OutputQueue::Append(std::string&& bytes, OutputArena& arena) {
   size_ += bytes.size();
   Piece& piece =
       pieces_.emplace_back(Piece{nullptr, bytes.size(), std::move(bytes), false, nullptr});
-  piece.data = piece.owned.data();  // on the heap, so stable when the piece moves
+  // The bytes are on the heap, so the pointer stays valid when the piece is moved.
+  piece.data = piece.owned.data();
 }
 
 void OutputQueue::AppendShared(std::shared_ptr<const void> owner, std::string_view bytes,

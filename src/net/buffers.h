@@ -1,4 +1,5 @@
-// The buffers of a connection. Both borrow memory from the loop, so an idle connection needs none.
+// A connection's input and output buffers. Both borrow memory from the event loop, so an idle
+// connection holds no buffer memory.
 #pragma once
 
 #include <atomic>
@@ -26,9 +27,10 @@ namespace kiwi::net {
 // While the owner is not processing its input, further bytes are read ahead into additional blocks,
 // which the owner later pulls one at a time. So even large inputs are copied only a few times.
 
-// A reference to a block of received bytes, which keeps views into the block valid. It may be
-// dropped on any thread. Do not keep one for long, for example while a client is blocked, because a
-// few bytes can pin the loop's whole slab. Copy the bytes instead.
+// A counted reference to a block of received bytes. While the reference exists, views into the
+// block stay valid. It may be released on any thread. Do not keep one for long, for example while a
+// client is blocked, because a few bytes can pin the loop's whole shared read buffer (the slab).
+// Copy the bytes instead.
 class InputBlock {
  public:
   InputBlock() = default;
@@ -59,11 +61,13 @@ class InputBlock {
   Rep* rep_ = nullptr;  // The block's bytes follow the Rep in memory.
 };
 
-// The slab is the block into which all connections of a loop read. An incomplete request up to this
-// size is copied there before the next read. Larger ones get a block of their own.
+// The slab is a block that all connections of an event loop read into. Before the next read, an
+// incomplete request of up to this many bytes is copied into the slab. A larger one gets a block of
+// its own.
 inline constexpr size_t kSlabCarryMax = 4096;
 
-// Used by one thread at a time (the connection's loop).
+// A connection's received but unconsumed bytes. Used by one thread at a time: that of the
+// connection's loop.
 class InputBuffer {
  public:
   InputBuffer() = default;
@@ -77,17 +81,18 @@ class InputBuffer {
   void Consume(size_t n) { begin_ += n; }
   // Returns the number of unconsumed bytes: those in data(), plus those that were read ahead.
   size_t size() const { return end_ - begin_ + ahead_bytes_; }
-  // Moves bytes that were read ahead into data(). If data() is short, the whole next block is
-  // appended. Otherwise data() grows to `wanted` bytes or twice its size, whichever is more, as far
-  // as bytes are available. Returns false if nothing was read ahead.
+  // Extends data() with bytes that were read ahead. If data() is short, the whole next block is
+  // appended. Otherwise data() grows to `wanted` bytes or to twice its size, whichever is more, but
+  // no further than the available bytes allow. Returns false if nothing was read ahead.
   bool Pull(size_t wanted);
-  // Returns a reference to the block that holds data(). Existing views into data() stay valid while
-  // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
+  // Returns a reference to the block that holds data(), or an empty InputBlock if there is no data
+  // yet. While the reference is held, existing views into data() stay valid, whatever the
+  // connection reads or consumes.
   InputBlock Take() const { return block_ ? block_.Share() : InputBlock(); }
 
-  // Reserves space for at least n more bytes after data(), and returns its start. Sets *capacity to
-  // its size. May move data() to a new block, but never overwrites bytes that an InputBlock still
-  // references.
+  // Reserves at least n bytes of free space after data(). Returns the start of that space, and sets
+  // *capacity to its size. May move data() to a new block, but never overwrites bytes that an
+  // InputBlock still references.
   char* Reserve(size_t n, size_t* capacity);
   void Commit(size_t n);
   size_t capacity() const;
@@ -100,7 +105,7 @@ class InputBuffer {
   // block. If the remaining bytes are in the loop's `slab`, or in a block that is much too large,
   // it copies them to a block of the right size.
   void Park(const InputBlock& slab);
-  // Reserves space after all received bytes, without changing data().
+  // Reserves space for reading ahead, after all the bytes received so far. Does not change data().
   void ReserveAhead();
   bool has_ahead() const { return !ahead_.empty(); }
   // end_offset() is the end of data() in its block. tail() and room() describe the free space for
@@ -109,8 +114,8 @@ class InputBuffer {
   char* tail() const;
   size_t room() const;
   bool in(const InputBlock& block) const { return block_.SameAs(block); }
-  // Returns the free bytes after data() if the buffer has a block of its own, or 0 if it is in the
-  // loop's slab.
+  // Returns the number of free bytes after data() if the buffer has a block of its own, or 0 if the
+  // buffer uses the loop's slab.
   size_t own_room() const;
 
  private:
@@ -138,13 +143,14 @@ class InputBuffer {
 // the cache and costs idle connections nothing. Output that the socket does not accept at the end
 // of the iteration is copied to buffers of the connection.
 
-// Memory for the output of one iteration. Loop thread only.
+// Memory for the output that is produced in one event loop iteration. Only the loop's thread may
+// use it.
 class OutputArena {
  public:
   // Returns n bytes that stay valid until Reset().
   char* Allocate(size_t n);
-  // Returns true if the next Allocate(n) would start at p, so that a piece that ends there can grow
-  // in place.
+  // Returns true if the next Allocate(n) would return `p`. An output piece that ends at `p` can
+  // then grow in place.
   bool IsNext(const char* p, size_t n) const { return p == next_ && n <= left_; }
   void Reset();
 
@@ -161,15 +167,16 @@ class OutputQueue {
   enum class FlushResult { kAll, kBlocked, kError };
 
   void Append(std::string_view bytes, OutputArena& arena);
-  // Takes over the buffer of a large string and copies a small one.
+  // Appends `bytes`. A large string is moved into the queue, and a small one is copied.
   void Append(std::string&& bytes, OutputArena& arena);
   // Appends bytes that `owner` keeps alive. Only short strings are copied.
   void AppendShared(std::shared_ptr<const void> owner, std::string_view bytes, OutputArena& arena);
-  // Writes as much as the socket accepts, through `tls` if that is set. After kBlocked, the queue
-  // stops using the arena until everything is written. After kError, errno has the reason.
+  // Writes as much as the socket accepts, through `tls` if that is set. After a result of kBlocked,
+  // the queue stops using the arena until all its output has been written. After kError, errno
+  // holds the reason.
   FlushResult Flush(int fd, tls::Session* tls = nullptr);
-  // Copies the output out of the arena, so that it outlives this iteration, as if Flush had
-  // returned kBlocked.
+  // Copies the queued output out of the arena, so that it outlives the current loop iteration.
+  // Leaves the queue in the same state as a Flush that returns kBlocked.
   void Block();
   void Clear();
 

@@ -88,7 +88,8 @@ void Connection::OnEvent(void* owner, int status, int events) {
 
 void Connection::OnReadable() {
   if (!reading()) {
-    // Stop polling a paused connection only once bytes arrive, which usually saves the system call.
+    // PauseReading leaves the socket in the poll set, because usually no input arrives during a
+    // pause. Now that some has, stop polling for input.
     UpdateWatch(/*stop_reading=*/true);
     return;
   }
@@ -148,7 +149,8 @@ void Connection::PrepareRead() {
   if (held <= kSlabCarryMax && missing <= chunk) {
     InputBlock& slab = loop_->slab;
     if (!slab.shared()) {
-      loop_->slab_used = 0;  // Nobody references the earlier bytes.
+      // No connection references the slab's old contents, so reuse it from the start.
+      loop_->slab_used = 0;
     } else if (slab.capacity() - loop_->slab_used < held + chunk) {
       slab = InputBlock::Allocate(slab.capacity());
       loop_->slab_used = 0;
@@ -237,8 +239,8 @@ void Connection::OnFlushed() {
   if (close_after_flush_) {
     Close(Status(StatusCode::kNetwork, "closed by the server"));
   } else if ((had_backlog || AwaitsDrain()) && handler_ != nullptr) {
-    // This includes a handler that paused because of a large output, which the socket then accepted
-    // in one write.
+    // AwaitsDrain() covers a handler that paused because of a large reply. It needs this call even
+    // if the socket accepted the whole reply in one write.
     handler_->OnDrained(*this);
   }
 }
@@ -307,7 +309,7 @@ void Connection::OnSocketError(int error) {
 
 void Connection::Close(Status reason) {
   if (state_ == State::kClosing) return;
-  // A moving connection is already in `leaving`.
+  // A connection that is moving was already added to `leaving` by MoveTo.
   if (state_ == State::kOpen) loop_->leaving.push_back(this);
   state_ = State::kClosing;
   close_reason_ = std::move(reason);
@@ -344,10 +346,11 @@ void Connection::FinishClose() {
   if (close_after_flush_) EndOutput(fd_);
   ::close(std::exchange(fd_, -1));
   if (handler_ != nullptr) handler_->OnClosed(*this, close_reason_);
-  // Decrement only after OnClosed, so that the pool cannot remove the loop before the handler has
-  // called Loop::Hold.
+  // Decrement the connection count only after OnClosed. Otherwise the pool could remove this loop
+  // before the handler has had a chance to call Loop::Hold.
   loop_->connection_count.fetch_sub(1, std::memory_order_release);
-  if (move_target_ != nullptr) {  // closed before it could leave
+  // The connection was closed during a move; undo MoveTo's increment.
+  if (move_target_ != nullptr) {
     move_target_->connection_count.fetch_sub(1, std::memory_order_release);
   }
 }
@@ -355,7 +358,7 @@ void Connection::FinishClose() {
 // --- moving ---
 
 void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
-  if (state_ != State::kOpen) return;  // OnClosed follows instead.
+  if (state_ != State::kOpen) return;  // The handler gets OnClosed instead of `done`.
   state_ = State::kMoving;
   move_target_ = &loop.impl();
   // Count the connection on the target loop right away, so that the pool does not consider that
@@ -369,7 +372,8 @@ void Connection::Depart() {
   Loop::Impl* source = loop_;
   LeaveList();
   loop_ = std::exchange(move_target_, nullptr);
-  if (loop_->loop->Post(this)) {  // `this` may already be destroyed.
+  // Once posted, `this` may be destroyed by the target loop at any time.
+  if (loop_->loop->Post(this)) {
     source->connection_count.fetch_sub(1, std::memory_order_release);
     return;
   }
@@ -395,8 +399,8 @@ void Connection::SetKeepAlive(int seconds) {
   const int on = seconds > 0 ? 1 : 0;
   setsockopt(fd_, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
   if (on == 0) return;
-  // Send the first probe after `seconds` of silence, and give up after three probes within another
-  // `seconds`.
+  // Send the first keepalive probe after `seconds` of silence. Drop the connection after three
+  // unanswered probes, which takes about another `seconds`.
   const int interval = std::max(1, seconds / 3);
   const int probes = 3;
   setsockopt(fd_, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);

@@ -39,18 +39,18 @@ class Connection final : private LoopTask {
     // New bytes are in connection.input(). Called once per read. Bytes that the handler does not
     // consume stay there, and the next read appends to them.
     virtual void OnInput(Connection& connection) = 0;
-    // All output has been sent, so unsent_bytes() is 0. Called only if the socket had been full, or
-    // if the connection is paused or reading ahead. The loop's end-of-iteration hook may have run
-    // already, so a handler that creates work must wake the loop.
+    // Called when all output has been sent, but only if the socket had been full, or if the
+    // connection is paused or reading ahead. The loop's end-of-iteration hook may already have run,
+    // so a handler that queues more work here must wake the loop.
     virtual void OnDrained(Connection& connection) = 0;
     // The peer will send nothing more, but may still be reading if it has closed only its sending
     // side. A handler with unfinished replies can write them and then call CloseAfterFlush().
     virtual void OnEndOfInput(Connection& connection) {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
-    // The loop pool wants to move the connection to another loop, which is guaranteed to exist
-    // during this call. A handler with unfinished work elsewhere can call LoopPool::MoveToOtherLoop
-    // once it is done, or wait to be asked again.
+    // Called when the loop pool wants to move the connection to `target`, which is guaranteed to
+    // exist during this call. If the handler has unfinished work on another thread, it may decline,
+    // and either call LoopPool::MoveToOtherLoop later or wait to be asked again.
     virtual void OnMoveWanted(Connection& connection, Loop& target) {
       connection.MoveTo(target, nullptr);
     }
@@ -82,7 +82,7 @@ class Connection final : private LoopTask {
   void WriteShared(std::shared_ptr<const void> owner, std::string_view bytes);
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
-  // Pausing costs a system call only if input arrives before ResumeReading.
+  // Stops delivering input. This costs a system call only if input arrives before ResumeReading.
   void PauseReading() { paused_ = true; }
   void ResumeReading();
   bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
@@ -93,12 +93,13 @@ class Connection final : private LoopTask {
   // Stops reading, sends the pending output, and closes. Gives up after
   // LoopOptions::close_linger_ms if the peer does not read.
   void CloseAfterFlush();
-  // Closes the connection, and drops pending and future output. OnClosed follows later in this
-  // iteration, with the reason of the first call.
+  // Closes the connection, and drops pending and future output. OnClosed is called later in this
+  // loop iteration. If Close is called more than once, the first `reason` is reported.
   void Close(Status reason);
-  // Moves to another loop at the end of this iteration, without losing or reordering bytes. `done`
-  // may be null; it runs on the new loop, and until then the connection must not be used. If the
-  // connection closes meanwhile, OnClosed is called instead, on whichever loop owns it.
+  // Moves the connection to `loop` at the end of this iteration, without losing or reordering
+  // bytes. `done`, which may be null, then runs on the new loop; the connection must not be used
+  // before that. If the connection closes during the move, OnClosed is called instead, on whichever
+  // loop owns the connection.
   void MoveTo(Loop& loop, std::function<void(Connection&)> done);
 
   int fd() const { return fd_; }
@@ -118,10 +119,11 @@ class Connection final : private LoopTask {
   Connection(Loop::Impl& loop, int fd, std::shared_ptr<tls::Session> tls);  // owns fd
 
   // --- for the loop ---
-  bool Attach();  // Joins loop_'s list and starts polling.
+  bool Attach();  // Adds the connection to loop_'s list and starts polling.
   bool open() const { return state_ == State::kOpen; }
   void FlushDirty();
-  void LeaveLoop();  // Destroys a closing connection, or hands over a moving one.
+  // Destroys the connection if it is closing, or passes it to its new loop if it is moving.
+  void LeaveLoop();
   void CloseIfLingering(int64_t now_ns);
 
   static void OnEvent(void* owner, int status, int events);
@@ -176,8 +178,8 @@ Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tl
 // Shuts down the sending side and discards pending input. Closing a socket with unread input would
 // reset the connection, and the peer could lose the last reply.
 void EndOutput(int fd);
-// Sends as much of a final message as the socket accepts without blocking, and closes the
-// descriptor. Any thread may call this.
+// Sends as much of `last_word` as the socket accepts without blocking, and then closes the
+// descriptor. May be called from any thread.
 void CloseDescriptor(int fd, std::string_view last_word);
 
 }  // namespace kiwi::net

@@ -18,7 +18,7 @@
 namespace kiwi::net {
 namespace {
 
-// An attempt owns itself, and is deleted once its timer is closed.
+// One connection attempt. It owns itself, and is deleted by its timer's close callback.
 class Attempt {
  public:
   Attempt(Loop& loop, const std::string& host, int port, std::function<void(ConnectResult)> done)
@@ -30,9 +30,9 @@ class Attempt {
     loop_.stop_hooks[this] = [this] { Fail(ConnectFailure::kAborted, "the loop stops"); };
     uv_timer_init(&loop_.uv, &timer_);
     timer_.data = this;
-    // Capturing `this` is safe, because only a stopping loop can end the attempt before the posted
-    // task runs. Such a loop refuses further tasks before it closes the timer, whose close callback
-    // deletes the attempt.
+    // Capturing `this` is safe. The attempt can end before the posted task runs only if the loop is
+    // stopping. A stopping loop rejects new tasks before it closes the timer, and only the timer's
+    // close callback deletes the attempt.
     resolver.Resolve(host, [this, loop = loop_.loop, port,
                             timeout_ms](const Result<HostAddresses>& found) {
       loop->PostFunction([this, found, port, timeout_ms] { OnResolved(found, port, timeout_ms); });

@@ -1,4 +1,5 @@
-// Connects to a TCP address without blocking the loop. All addresses of a name are tried in turn.
+// Connects to a TCP address without blocking the loop. If the host name resolves to several
+// addresses, they are tried in turn.
 #pragma once
 
 #include <cstdint>
@@ -30,9 +31,9 @@ struct ConnectResult {
 };
 
 // Connects to `host` and passes the result to `done`. Call this on the loop's thread. `done` runs
-// on that thread exactly once, after this call has returned and at the latest when the loop stops.
-// `timeout_ms` starts once the name is resolved; the lookup has the system's own timeout. The
-// resolver must be destroyed before the loop.
+// exactly once, on that thread, after this call has returned and at the latest when the loop stops.
+// `timeout_ms` does not cover the name lookup, which has the system's own timeout. The resolver
+// must be destroyed before the loop.
 void ConnectTcp(Loop& loop, Resolver& resolver, const std::string& host, int port,
                 int64_t timeout_ms, std::function<void(ConnectResult)> done);
 

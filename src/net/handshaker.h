@@ -40,11 +40,11 @@ class Handshaker {
   Handshaker(std::string thread_name, size_t accepted_max);
   ~Handshaker();  // Calls Stop.
 
-  // Returns false while the thread is overloaded. A listener that stops accepting while this is
-  // false keeps the number of accepted sockets below twice `accepted_max`.
+  // Returns false while too many incoming handshakes are queued or in progress. If the listener
+  // stops accepting whenever this is false, their number stays within twice `accepted_max`.
   bool has_room() const { return accepted_count_.load() / 2 < accepted_max_; }
   void Begin(const Request& request, const Done& done) KIWI_EXCLUDES(mu_);
-  // Fails all handshakes that are in progress or begin later. Idempotent.
+  // Fails all handshakes in progress, as well as any that are begun later. Idempotent.
   void Stop() KIWI_EXCLUDES(mu_);
 
  private:
@@ -64,8 +64,9 @@ class Handshaker {
 
   const std::string thread_name_;
   const size_t accepted_max_;
-  std::atomic<size_t> accepted_count_{0};  // includes sockets still queued for the loop
-  Attempts accepted_;                      // oldest first
+  // Number of incoming handshakes, including those still queued for the loop.
+  std::atomic<size_t> accepted_count_{0};
+  Attempts accepted_;  // oldest first
   Attempts dialed_;
 
   Mutex mu_;

@@ -88,8 +88,8 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
 
 constexpr int kInheritedFdLimit = 1024;
 
-// Returns the listening sockets that were inherited across exec(). They can be recognised by their
-// missing close-on-exec flag, which this process sets on all listeners that it opens.
+// Returns the listening sockets that were inherited across exec(). They are the ones without the
+// close-on-exec flag, because this process sets that flag on every listener that it opens.
 std::vector<int> InheritedListeners() {
   std::vector<int> found;
   for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
@@ -103,7 +103,7 @@ std::vector<int> InheritedListeners() {
   return found;
 }
 
-// Returns -1 if no inherited socket listens at the address.
+// Adopts the inherited socket that listens at `address`. Returns -1 if there is none.
 int TakeInherited(const sockaddr_storage& address, socklen_t length) {
   for (const int fd : InheritedListeners()) {
     sockaddr_storage bound{};
@@ -152,7 +152,7 @@ Result<int> ListenTcp(const std::string& address, int port, int backlog) {
   }
   if (::bind(socket.fd(), reinterpret_cast<sockaddr*>(&storage), length) != 0 ||
       ::listen(socket.fd(), backlog) != 0) {
-    // kNotFound is the only error that the caller tolerates for an optional address.
+    // Report a missing address as kNotFound, so that the caller can skip it if it is optional.
     return errno == EADDRNOTAVAIL
                ? Status(StatusCode::kNotFound, where + ": this machine does not have this address")
                : SocketError(where, errno);
@@ -228,7 +228,7 @@ struct Listener::Impl {
   std::vector<std::string> addresses;
   std::vector<Source> sources;
   bool polling = false;
-  bool starved = false;         // out of descriptors since the last accept
+  bool starved = false;         // accept() has run out of descriptors, and has not succeeded since.
   uv_timer_t* retry = nullptr;  // owned by libuv from its start to its close callback
 
   Mutex mu;
@@ -379,8 +379,9 @@ Status Listener::Start() {
   if (status.ok() && !impl_->loop->PostFunction([impl = impl_] { impl->BeginPolling(); }))
     status = Status(StatusCode::kAborted, "cannot listen: the loop has stopped");
   if (status.ok()) return status;
-  // Clean up here, so that Close does not wait for the loop, which has never seen this listener.
-  // Waiting could deadlock, because the caller may hold a lock that the loop needs.
+  // Clean up now, so that Close has nothing left to do on the loop, which has never seen this
+  // listener. Waiting for the loop could deadlock, because the caller may hold a lock that the loop
+  // needs.
   impl_->addresses.clear();
   impl_->EndPolling();
   return status;

@@ -19,20 +19,22 @@ namespace kiwi::net {
 // addresses). Port 0 picks a free port. Returns kNotFound if this machine does not have the
 // address.
 Result<int> ListenTcp(const std::string& address, int port, int backlog);
-// Keeps a TCP listener open across exec(), if a descriptor below 1024 is free. ListenTcp in the new
-// process image takes it over, including the connections in its backlog.
+// Keeps a listening TCP socket open across exec(), provided that a descriptor number below 1024 is
+// free. After the exec, ListenTcp adopts the socket, including the connections in its backlog.
 void KeepAcrossExec(int fd);
 // Closes the inherited listeners that ListenTcp has not taken over.
 void CloseInheritedListeners();
 
-// Listens on a unix socket, replacing the file of a server that no longer runs. Fails if another
-// server listens on the file, or if it is not a socket. With `permissions` 0, the umask applies.
+// Listens on a unix socket, replacing a stale socket file if there is one. Fails if another server
+// is listening at `path`, or if the file there is not a socket. If `permissions` is 0, the umask
+// applies.
 Result<int> ListenUnix(const std::string& path, unsigned permissions, int backlog);
 
 // --- the listener ---
 
 struct ListenerOptions {
-  static constexpr int kAnyPort = -1;  // any free port, the same for all addresses: see port()
+  // Picks any free port, and uses it for all addresses. port() returns the one chosen.
+  static constexpr int kAnyPort = -1;
 
   // Numeric IPv4 or IPv6 addresses. "*" means all IPv4 addresses, and "::*" or "::" all IPv6
   // addresses. An address with a leading "-", such as "-::1", is skipped if the machine lacks it.
@@ -45,10 +47,10 @@ struct ListenerOptions {
 
 class Listener {
  public:
-  // Accepts on `loop`'s thread. on_accept receives each descriptor (non-blocking, close-on-exec,
-  // TCP_NODELAY) and owns it. If the process has no free descriptors, accepting pauses briefly. The
-  // loop must outlive the listener. While `has_room` returns false, connections wait in the
-  // backlog.
+  // Accepts connections on the thread of `loop`, which must outlive the listener. `on_accept` takes
+  // ownership of each new descriptor (non-blocking, close-on-exec, TCP_NODELAY). Accepting pauses
+  // briefly if the process runs out of descriptors. It also pauses while `has_room` returns false;
+  // new connections then wait in the backlog.
   Listener(Loop* loop, const ListenerOptions& options, std::function<void(int fd)> on_accept,
            std::function<bool()> has_room = nullptr);
   ~Listener();  // Calls Close.
@@ -59,7 +61,7 @@ class Listener {
   Status Start();
   // Stops accepting connections and removes the unix socket file. Thread-safe and idempotent.
   void Close();
-  // Passes the TCP sockets across exec(). Call it before Close.
+  // Keeps the listening TCP sockets open across exec(). Call this before Close.
   void KeepAcrossExec() const;
   std::vector<std::string> addresses() const;  // "127.0.0.1:6379", "/path" for unix
   int port() const;                            // the TCP port, or 0 without TCP

@@ -109,7 +109,7 @@ void Loop::Impl::OnPollReturned() {
   woke_ns.store(SystemClock().MonotonicNs(), std::memory_order_relaxed);
 }
 
-// libuv calls this right before it asks how long the poll may block.
+// Runs right before libuv computes the timeout of its next poll.
 void Loop::Impl::EndIteration() {
   wake_requested.exchange(false, std::memory_order_seq_cst);
   Count(counters.iterations);
@@ -117,7 +117,7 @@ void Loop::Impl::EndIteration() {
   bool work_left = hook && hook();
   for (int round = 1; round < kTaskRounds && !tasks.empty(); ++round) {
     RunTasks();
-    work_left = hook && hook();  // Process the tasks' work before the loop sleeps.
+    work_left = hook && hook();  // Run the hook again, for any work that these tasks have queued.
   }
   FlushOutput();
   for (const auto& fn : std::exchange(after_output, {})) fn();
@@ -257,8 +257,8 @@ Loop::Loop(const LoopOptions& options) : impl_(std::make_unique<Impl>(this, opti
   AddTimer(kLingerCheckMs, [impl = impl_.get()] { impl->CloseLingerers(); });
 }
 
-// Closes libuv's descriptors here and not in Stop, because another thread may still be about to
-// wake a stopped loop, and libuv aborts if that write fails.
+// Close libuv's descriptors here rather than in Stop. Another thread may still try to wake a
+// stopped loop, and libuv aborts if its wake-up write fails.
 Loop::~Loop() {
   Stop();
   if (impl_->unusable.ok())
@@ -375,7 +375,8 @@ void Loop::WakeAt(int64_t at_ns) {
 void Loop::AfterOutput(std::function<void()> fn) { impl_->after_output.push_back(std::move(fn)); }
 
 void Loop::ForEachConnection(const std::function<void(Connection&)>& fn) {
-  // The list is stable here: connections leave at the end of an iteration, and arrive in tasks.
+  // The list cannot change during this loop: connections are removed only at the end of an
+  // iteration, and added only by tasks.
   for (Connection* connection : impl_->connections) {
     if (connection->open()) fn(*connection);
   }

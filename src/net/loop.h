@@ -19,9 +19,9 @@ namespace kiwi::net {
 
 class Connection;
 
-// Work that another thread passes to a loop. The task is an intrusive list node that the posting
-// thread owns, so posting it allocates nothing. RunOnLoop() is called exactly once per Post, on the
-// loop's thread. The task must not be destroyed or posted again until that call has started.
+// Work that another thread passes to a loop. A task is an intrusive list node owned by the posting
+// thread, so posting allocates nothing. RunOnLoop() is called exactly once per Post, on the loop's
+// thread. The task must not be destroyed or posted again until RunOnLoop() has started.
 class LoopTask {
  public:
   LoopTask() = default;
@@ -38,14 +38,14 @@ class LoopTask {
 
 struct LoopOptions {
   std::string name = "kiwi-net-0";
-  size_t read_chunk_bytes = 64 << 10;  // maximum size of one read into the slab
+  size_t read_chunk_bytes = 64 << 10;  // maximum size of one read into the loop's shared buffer
   // How long to keep polling after the last event before sleeping (see Spinning). 0 disables it.
   int64_t spin_us = 0;
   // How long a closing connection may take to send its remaining output.
   int64_t close_linger_ms = 10'000;
 };
 
-// Totals since the start, written only by the loop.
+// Counters since the loop started. Only the loop's thread writes them.
 struct LoopStats {
   uint64_t iterations = 0;
   uint64_t tasks = 0;
@@ -63,9 +63,9 @@ class Loop {
   Loop(const Loop&) = delete;
   Loop& operator=(const Loop&) = delete;
 
-  // The hook runs at the end of each iteration, before output is written, and again if tasks
-  // arrived while it ran. It returns true if work is left; the next poll then does not block. Set
-  // before Start.
+  // Sets a hook that runs at the end of each iteration, before output is written. It runs again if
+  // tasks arrived in the meantime. If it returns true (work is left), the next poll does not block.
+  // Call before Start.
   void SetEndOfIteration(std::function<bool()> hook);
   // Data that the owner attaches to the loop. Set before Start; lives as long as the loop.
   void SetContext(std::shared_ptr<void> context);
@@ -77,11 +77,12 @@ class Loop {
 
   // --- any thread ---
 
-  // Queues a task. Tasks run in FIFO order, and cost a system call only if the loop is asleep.
-  // After Stop, returns false and does not run the task.
+  // Queues a task to run on the loop, in FIFO order. Posting costs a system call only if the loop
+  // is asleep. After Stop, returns false and does not run the task.
   bool Post(LoopTask* task);
-  bool PostFunction(std::function<void()> function);  // for rare tasks
-  void Wake();                                        // starts an iteration soon
+  // Allocates, so use it only for infrequent tasks.
+  bool PostFunction(std::function<void()> function);
+  void Wake();  // starts an iteration soon
   bool InLoopThread() const;
   bool running() const;             // between Start and the end of Stop
   size_t connection_count() const;  // includes connections that are moving here
@@ -105,7 +106,7 @@ class Loop {
   // Starts an iteration when the monotonic clock reaches `at_ns`. Does nothing if an earlier
   // wake-up is pending, or if no descriptor is free for the timer.
   void WakeAt(int64_t at_ns);
-  // Calls fn once, after the hook has run and this iteration's output is written.
+  // Calls fn once, after the end-of-iteration hook has run and this iteration's output is written.
   void AfterOutput(std::function<void()> fn);
   // Calls fn for each open connection; fn may close or move it.
   void ForEachConnection(const std::function<void(Connection&)>& fn);
@@ -117,9 +118,9 @@ class Loop {
   std::unique_ptr<Impl> impl_;
 };
 
-// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs a
-// hold if it wants to wake a connection's loop after it has given up ownership of that connection's
-// batch.
+// Keeps a LoopPool from removing the loop until the end of the scope. For example, once a thread
+// has handed back a connection's batch, the connection may close and its loop may be removed. The
+// thread therefore needs a hold if it still has to wake that loop.
 class LoopHold {
  public:
   explicit LoopHold(Loop& loop) : loop_(loop) { loop_.Hold(); }

@@ -1,4 +1,5 @@
-// Internals of a loop, for this folder only. Loop thread only, unless noted otherwise.
+// Internals of Loop, private to this directory. Use them only on the loop's thread, unless noted
+// otherwise.
 #pragma once
 
 #include <uv.h>
@@ -42,8 +43,8 @@ class TaskStack {
 
   bool empty() const { return head_.load(std::memory_order_seq_cst) == nullptr; }
 
-  // Runs all tasks that are on the stack now; tasks pushed meanwhile wait for the next call.
-  // Returns their number.
+  // Runs the tasks that are on the stack now, and returns how many ran. Tasks pushed in the
+  // meantime wait for the next call.
   size_t RunAll() {
     if (head_.load(std::memory_order_relaxed) == nullptr) return 0;
     LoopTask* newest = head_.exchange(nullptr, std::memory_order_acquire);
@@ -78,8 +79,8 @@ class TaskStack {
   std::atomic<LoopTask*> head_{nullptr};
 };
 
-// Decides whether a loop keeps polling briefly before it sleeps, since a wake-up costs more than a
-// short spin. If spins keep ending without an event, it backs off exponentially. Loop thread only.
+// Decides whether a loop busy-polls briefly before it sleeps, since a wake-up costs more than a
+// short spin. Backs off exponentially if spins keep ending without an event. Loop thread only.
 class Spinning {
  public:
   // Spins for up to `ns` after an event. 0 disables spinning.
@@ -113,7 +114,7 @@ class Spinning {
 class Connection;
 
 // A libuv poll handle for one descriptor on one loop. libuv releases a handle only at the end of an
-// iteration, so it is a separate object that can outlive its owner.
+// iteration, so the poller is allocated separately and can outlive its owner.
 class Poller {
  public:
   using OnEvent = void (*)(void* owner, int status, int events);
@@ -123,8 +124,8 @@ class Poller {
   // `events` is a combination of UV_READABLE and UV_WRITABLE, or 0.
   void Watch(int events);
   int watched() const { return watched_; }
-  // Stops polling and frees the poller later. No event follows, so the descriptor may be closed or
-  // moved to another loop.
+  // Stops polling; the poller is freed later. No further events are delivered, so the caller may
+  // close the descriptor or move it to another loop right away.
   void Close();
 
  private:
@@ -149,12 +150,12 @@ struct Loop::Impl {
   void EndIteration();
   void RunTasks();
   void FlushOutput();
-  void Leave();  // finishes closing and moving connections
+  void Leave();  // Destroys or hands over the connections in `leaving`.
   bool DecideToBlock(bool work_left);
   void SetPollBlocks(bool blocks);
 
   void WakeFromOutside();
-  void Run();       // the loop's thread
+  void Run();       // Body of the loop's thread.
   void Shutdown();  // closes everything and seals the task stack
   void CloseHandles();
   void CloseLingerers();
@@ -162,7 +163,7 @@ struct Loop::Impl {
 
   Loop* const loop;
   const LoopOptions options;
-  Status unusable;  // error from creation (no free descriptors), which Start returns
+  Status unusable;  // Set if the constructor ran out of descriptors. Start returns this error.
   uv_loop_t uv;
   uv_async_t async;
   uv_prepare_t prepare;
@@ -181,32 +182,33 @@ struct Loop::Impl {
   std::atomic<bool> wake_requested{false};
   std::atomic<bool> stop_requested{false};
   std::atomic<size_t> connection_count{0};
-  std::atomic<int64_t> iteration_ns{0};  // smoothed
+  std::atomic<int64_t> iteration_ns{0};  // moving average of the time spent outside poll
   std::atomic<int64_t> woke_ns{0};       // monotonic time when the poll returned; 0: polling
   std::atomic<size_t> holds{0};
 
   // --- the loop's thread ---
-  alignas(64) InputBlock slab;  // The read block of all connections. Never null.
+  alignas(64) InputBlock slab;  // Read buffer shared by this loop's connections. Never null.
   size_t slab_used = 0;
   OutputArena arena;
   std::vector<Connection*> connections;
   std::vector<Connection*> dirty;    // Connections with output to flush.
   std::vector<Connection*> leaving;  // Connections to close or move after this iteration.
   std::vector<std::function<void()>> after_output;
-  size_t lingering = 0;  // number of connections that close after writing their backlog
+  size_t lingering = 0;  // Number of connections that will close once their pending output is sent.
   struct Timer {
     uv_timer_t handle;
     std::function<void()> fn;
   };
   std::list<Timer> timers;
-  // The timerfd behind WakeAt, which opens it on first use. libuv's own timers have a resolution of
-  // only one millisecond.
+  // The timerfd that implements WakeAt, opened on first use. libuv's own timers are too coarse,
+  // with a resolution of one millisecond.
   struct Alarm {
     int fd = -1;
     Poller* poller = nullptr;
     int64_t at_ns = 0;  // 0 if not set
   } alarm;
-  std::map<void*, std::function<void()>> stop_hooks;  // by owner; Shutdown calls each once
+  // Callbacks that Shutdown calls once each, keyed by their owner.
+  std::map<void*, std::function<void()>> stop_hooks;
   Spinning spinning;
   bool had_event = false;
 

@@ -16,22 +16,23 @@ namespace {
 
 struct Member {
   explicit Member(const LoopOptions& options) : loop(options) {}
-  // Counts present and arriving connections. Reads `promised` first, so that none is missed: an
-  // arriving connection is added to the loop's count before it is subtracted from `promised`.
+  // Returns the number of connections on this loop or on their way to it. `promised` must be read
+  // first, or a connection could be missed: on arrival, it is added to the loop's count and only
+  // then subtracted from `promised`.
   size_t load() const {
     const size_t coming = promised.load();
     return coming + loop.connection_count();
   }
-  // Returns true if the loop must not be removed. Checks load() first, because a closing connection
-  // calls Loop::Hold before it leaves the count.
+  // Returns true if the loop must not be removed. load() must be checked before holds(), because a
+  // closing connection takes its hold before it is subtracted from the connection count.
   bool needed() const { return load() > 0 || loop.holds() > 0; }
 
   Loop loop;
   int number = 0;
   bool draining = false;   // guarded by the pool's mutex
   int64_t started_ns = 0;  // guarded by the pool's mutex; 0 until the loop starts
-  // The number of connections on their way to this loop, which must not be removed before they
-  // arrive.
+  // Number of connections on their way to this loop. The loop must not be removed until they have
+  // arrived.
   std::atomic<size_t> promised{0};
 };
 using MemberPtr = std::shared_ptr<Member>;
@@ -86,8 +87,8 @@ MemberPtr LoopPool::Impl::LeastLoaded() {
   return best;
 }
 
-// Returns the loop to which a connection of `from` should move, or null if it should stay. The
-// caller must decrement the target's `promised`.
+// Returns the loop to which a connection on `from` should move, or null if it should stay.
+// Increments the target's `promised`, which the caller must decrement later.
 MemberPtr LoopPool::Impl::Target(const Loop& from) {
   MutexLock lock(mu);
   const auto self = std::find_if(members.begin(), members.end(),
@@ -271,7 +272,8 @@ void LoopPool::Place(int fd, std::function<void(Loop&, int fd)> adopt) {
     ::close(fd);
     return;
   }
-  if (target->loop.InLoopThread()) {  // saves a task
+  // Already on the target loop, so there is no need to post a task.
+  if (target->loop.InLoopThread()) {
     adopt(target->loop, fd);
     target->promised.fetch_sub(1);
     return;

@@ -19,7 +19,7 @@ int AvailableCores();
 
 struct LoopPoolStats {
   int wanted = 0;
-  int alive = 0;  // includes loops that are being emptied
+  int alive = 0;  // includes loops that are being drained
   uint64_t moves_asked = 0;
   // Sums over all loops, including those that have ended.
   int64_t alive_loop_ns = 0;
@@ -40,28 +40,28 @@ class LoopPool {
   // Optional; call it before Start.
   Loop& Prepare();
   Status Start(int loops);
-  // Sets the number of loops (>= 1). If the pool grows, this returns once the new loops run and
-  // have been assigned their share of the connections. If it shrinks, this returns at once, and
-  // Maintain ends the loops once they are empty.
+  // Sets the number of loops (>= 1). When growing, returns once the new loops are running and have
+  // been assigned their share of the connections. When shrinking, returns at once; Maintain stops
+  // the surplus loops once they are empty.
   Status Resize(int loops);
-  // Asks connections to leave loops that are being removed, and ends empty ones. Call it a few
-  // times per second while size() and alive() differ.
+  // Moves connections off the loops that are being removed, and stops those loops once they are
+  // empty. Call this a few times per second while size() and alive() differ.
   void Maintain();
   void Stop();  // stops all loops and closes their connections. Idempotent.
 
   // Passes a connected, non-blocking descriptor to the loop with the fewest connections.
-  // adopt(loop, fd) runs there and owns the descriptor (AdoptDescriptor).
+  // adopt(loop, fd) runs on that loop and takes ownership of the descriptor (see AdoptDescriptor).
   void Place(int fd, std::function<void(Loop&, int fd)> adopt);
-  // Moves the connection to the least loaded loop if its own loop is being removed, or has at least
-  // two more connections than that one. Returns false if the connection stays. Call this on the
-  // connection's loop. `done` is passed to Connection::MoveTo.
+  // Moves the connection to the least loaded loop, if its current loop is being removed or has at
+  // least two more connections than the least loaded one. Returns false if the connection stays.
+  // Call this on the connection's loop. `done` is passed to Connection::MoveTo.
   bool MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done);
 
   Loop& first();
   // Wakes one loop, a different one with each call.
   void WakeOne();
-  int size() const;   // The wanted number of loops.
-  int alive() const;  // Includes loops that are being emptied.
+  int size() const;   // The target number of loops.
+  int alive() const;  // Includes loops that are being drained.
   size_t connection_count() const;
   void ForEachLoop(const std::function<void(Loop&)>& fn) const;
   LoopPoolStats stats() const;

@@ -69,7 +69,7 @@ struct Resolver::State {
   const Lookup lookup;
   Mutex mu;
   std::map<std::string, HostAddresses> cache KIWI_GUARDED_BY(mu);
-  // Each running lookup has an entry, with the callbacks that wait for it.
+  // The lookups in progress, by host name, each with the callbacks that are waiting for its result.
   std::map<std::string, std::vector<Callback>> lookups KIWI_GUARDED_BY(mu);
 };
 

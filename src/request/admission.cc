@@ -51,7 +51,7 @@ constexpr std::string_view kSlotUnserved = "CLUSTERDOWN Hash slot not served";
 }  // namespace
 
 bool Redirect::Needs::Add(const Command& command, Args args) {
-  // A script that declares no keys may use any.
+  // A script that declares no keys may access any slot.
   any_slot = any_slot || commands::ChangesAllSlots(command) ||
              (command.Is(commands::kScript) && args[2] == "0");
   return MergeSlots(command, args, &slot);
@@ -73,8 +73,8 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
   if (!(exec ? needs.Add(session.multi.queue) : needs.Add(command, args)))
     return {.error = std::string(kCrossSlot)};
 
-  // Check the slot's shard before the leader, so that a shard without a leader still redirects to
-  // other shards.
+  // Check which shard owns the slot before checking for a leader, so that a leaderless shard can
+  // still redirect clients to other shards.
   Placement placement = CheckShard(session, needs);
   if (!placement.error.empty()) return placement;
   // Pub/sub commands need no redirect to the leader, because any node delivers messages to all
@@ -155,9 +155,9 @@ bool MayCarryPassword(const Command& command, Args args) {
          (command.Is(Special::kHello) && args.size() >= kHelloAuthArgs);
 }
 
-// Returns true if the session's commands may run without asking the leader whether its ACL user has
-// changed. This saves a round trip on servers that use no ACLs, and for the acknowledgements of
-// replicas.
+// Returns true if the session's commands may run without asking the leader whether the session's
+// ACL user has changed. This saves a round trip on servers that use no ACLs, and for replica
+// acknowledgements.
 bool IsTrusted(const SessionState& session) {
   if (session.login.provisional()) return false;
   const acl::AclUser& user = session.user();
@@ -224,8 +224,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
-  // A PUBLISH after pending writes runs at their log position, so the raft::Guard of those writes
-  // checks its user too.
+  // A PUBLISH that follows pending writes runs at their log position, so their raft::Guard also
+  // checks the ACL user for the PUBLISH.
   if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
   if (MayAwaitLeader(batch)) {
     if (batch.has_pending_writes()) return Step::kEndPass;
@@ -233,11 +233,11 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
     return Step::kAwaitRead;
   }
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
-  // While kUnconfirmedAccess is set, a change of the ACL user can close the connection. Confirming
-  // the login clears it.
+  // The command is about to run with an unconfirmed login. Set kUnconfirmedAccess, so that a change
+  // to the ACL user can close the connection. The flag is cleared when the login is confirmed.
   batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
-  // A change of users that came just before the flag was set has not closed this connection. In
-  // that case, end the pass, so that the next one checks the login again.
+  // An ACL change that was applied just before the flag was set would not have closed this
+  // connection. If there was one, end the pass, so that the next pass checks the login again.
   if (!batch.session().login.is_current()) return Step::kEndPass;
   return std::nullopt;
 }
@@ -261,8 +261,8 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    // After an elided WATCH (batch.h), the request runs again in the next pass. Log the denial only
-    // then, not twice.
+    // After an elided WATCH (batch.h), the request will run again in the next pass. Log the denial
+    // only on that second run, so that it is not logged twice.
     if (!session.multi.elided_watch)
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
@@ -280,7 +280,7 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
   const acl::AclPermissions& permissions = session.user().permissions;
   for (size_t i = 0; i < queue.size(); ++i) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
-    if (!queued.refusal.empty()) continue;  // An earlier attempt of this EXEC has refused it.
+    if (!queued.refusal.empty()) continue;  // Already refused by an earlier attempt of this EXEC.
     const std::vector<std::string_view> args = queued.Args();
     if (const acl::Denied denied = permissions.Check(*queued.command, args, db)) {
       recorder_->LogDenied(session, *commands::CommandTable::Get().FindByName("exec"),
@@ -319,8 +319,8 @@ bool MayAddData(const SessionState& session, const Request& request) {
          request.command->Is(commands::Special::kOnce);
 }
 
-// Returns the error for an unknown command or a wrong number of arguments. A client that has not
-// logged in does not learn which commands exist.
+// Returns the error for an unknown command or a wrong number of arguments, or else an empty string.
+// The error does not reveal to an unauthenticated client which commands exist.
 std::string CheckForm(const SessionState& session, const Command* command, Args args) {
   if (command != nullptr && CommandTable::ArityOk(*command, args.size())) return {};
   if (!session.authenticated() && (command == nullptr || !command->Is(commands::kNoAuth)))
@@ -348,8 +348,8 @@ void Admission::AdmitPass(Batch& batch) {
   Submission& submission = batch.submission;
   if (!batch.requests.on_keyspace() || submission.refused) return;
   if (std::exchange(submission.judged, false)) {
-    // Save a clock read on a net loop: the start of its iteration is precise enough for a queue
-    // deadline.
+    // On a net loop, reuse the time at which the iteration began instead of reading the clock. That
+    // is precise enough for a queue deadline.
     const net::Loop* const loop = CurrentLoop();
     const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
     if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
@@ -378,7 +378,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (const std::string error = CheckSession(batch, command, args); !error.empty())
     return reject(error);
 
-  // Check that this is the right node.
+  // Check that this node is serving, and is the right node for the request.
   if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
     if (gate_->needs_operator()) session.CloseAfterReply();
     return reject(gate_->Error());
@@ -394,14 +394,14 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
 
   // Check that the node can do the work now.
   if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
-    // The connection's earlier writes may free memory.
+    // Do not reject yet if the pass has pending writes: applying them may free memory.
     return batch.has_pending_writes() ? Step::kEndPass : reject(kOutOfMemoryError);
   }
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
   }
-  // The circuit breaker does not refuse a client that was blocked, because `refused` was set before
-  // the client's wait and may be hours old.
+  // Refuse the request if the circuit breaker said so. A request that has been blocked is exempt,
+  // because `refused` was set before its wait and may be hours old.
   if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
     breaker_->CountRefused(batch.priority());
     return reject(Breaker::RefusalText(batch.priority()));
@@ -443,13 +443,14 @@ bool Admission::Serves(const Batch& batch) const {
 
 Step Admission::AwaitSlots(Batch& batch, Request& request) {
   Pass& pass = batch.pass;
-  // A blocked client continues to wait for its keys, where its own timeout applies.
+  // A client that was already blocked does not wait for the slot. It goes back to waiting for its
+  // keys, so that its command's own timeout applies.
   if (batch.next_has_blocked()) return Step::kEndPass;
   if (pass.gave_up_on_slots())
     return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
-  // End the current pass before waiting for the slot. That sends the earlier replies, and keeps the
-  // wait from counting as a timeout for the circuit breaker, which ignores passes that begin with
-  // `met_handover` set.
+  // End the current pass before waiting for the slot. This sends the earlier replies. It also keeps
+  // the circuit breaker from counting the wait as a timeout, because the breaker ignores passes
+  // that begin with `met_handover` set.
   const bool judged = !std::exchange(pass.met_handover, true);
   if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
   return Step::kAwaitSlots;
@@ -508,8 +509,8 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   // of freshness.
   if (batch.has_pending_writes()) return std::nullopt;
   if (IsFreshEnough(batch, request)) {
-    // The node may have applied a change of users since Admit. The next pass then admits the
-    // request again.
+    // If this node has applied an ACL user change since Admit ran, end the pass, so that the next
+    // pass admits the request again.
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
   }
@@ -534,8 +535,8 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
     batch.pass.read_grant = ReadGrant::kLease;
     return true;
   }
-  // If the read's proposal to delete expired keys was lost, it needs a leader for the retry, even
-  // if it accepts stale data.
+  // This read proposed deleting expired keys, and the proposal was lost. Retrying it needs a
+  // leader, so wait for one even if the connection accepts stale data.
   if (request.expiry_failures > 0) return false;
   const commands::ReadConsistency wanted = batch.session().consistency();
   const bool allowed = wanted.level == commands::ReadLevel::kAny ||

@@ -1,5 +1,5 @@
-// Decides whether a request may run now on this node. The same rules hold for a plain command, a
-// transaction, a script, and the command of a blocked client that was woken.
+// Decides whether a request may run now on this node. The same rules apply to plain commands,
+// transactions, scripts, and blocking commands that are retried after a wakeup.
 #pragma once
 
 #include <array>
@@ -38,17 +38,17 @@ class ClientGate {
   // The subsystems that can close the gate.
   enum Source : uint8_t { kIdentity, kShard, kPoison, kDivergence, kSources };
 
-  // Sets the source's condition. A default Condition means that the source no longer closes the
-  // gate.
+  // Sets the condition that `source` reports. Pass a default Condition when that source no longer
+  // needs the gate closed.
   void Set(Source source, const identity::Condition& condition) KIWI_EXCLUDES(mu_);
   // Returns the most severe condition of all sources.
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
   bool fenced() const { return state() == identity::State::kFenced; }
-  // Returns false while the source kShard closes the gate, that is, until this shard has checked in
-  // with the cluster. Until then the whole shard may be an old copy whose ACL still has users that
-  // were deleted since.
+  // Returns true once this shard has checked in with the cluster, that is, when the source kShard
+  // is not closing the gate. Before the check-in, the whole shard may be an outdated copy that
+  // still has ACL users who have since been deleted.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
   // Returns true if the gate will not open soon, so a client should try another node.
   bool needs_operator() const { return state() >= identity::State::kNeedsRecovery; }
@@ -60,8 +60,8 @@ class ClientGate {
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
   std::string Error() const { return "LOADING " + condition().ToString(); }
   // Returns true if a connection must be closed now, because it was opened before this node was
-  // fenced from its cluster. The client first gets kFarewellMs to receive the error. Both times are
-  // monotonic.
+  // fenced. Such connections stay open for kFarewellMs after the fencing, so that their clients can
+  // receive the error. Both arguments are monotonic times.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
     const int64_t fenced_ms = fenced_ms_.load(std::memory_order_relaxed);
     return fenced() && created_ms <= fenced_ms && now_ms - fenced_ms > kFarewellMs;
@@ -91,8 +91,9 @@ class ClientGate {
 struct Placement {
   enum class Wait : uint8_t {
     kNone,
-    kLeader,    // Wait for a leader. Report `error` only if none appears in time.
-    kCatchUp,   // Apply all committed entries. Report `error` only if it persists.
+    kLeader,  // Wait for a leader. Report `error` only if none appears in time.
+    // Wait until all committed entries are applied, then check again before reporting `error`.
+    kCatchUp,
     kHandover,  // A slot that the command needs is being handed over.
   };
 
@@ -104,7 +105,8 @@ struct Placement {
 // Any thread may call the const methods.
 class Redirect {
  public:
-  // Returns "host:port" of a node of the other shard that owns the slot, or an empty string.
+  // Returns "host:port" of a node in the shard that owns `slot`, or an empty string if none is
+  // known. Used for slots that belong to other shards.
   using OwnerLookup = std::function<std::string(uint16_t slot, bool tls)>;
 
   // Both arguments must outlive this object.
@@ -118,8 +120,8 @@ class Redirect {
   // Decides whether the command may run or be queued on this node.
   Placement Check(const SessionState& session, const commands::Command& command,
                   commands::Args args) const;
-  // Returns true if this node runs the session's reads, or its writes, instead of redirecting them
-  // to the leader. Takes no lock.
+  // Returns true if this node runs the session's reads (or its writes, if `write` is true) instead
+  // of redirecting them to the leader. Takes no lock.
   bool Serves(const SessionState& session, bool write) const {
     return Serves(node_->leader(), session, write);
   }
@@ -134,7 +136,8 @@ class Redirect {
     int slot = commands::kNoSlot;
     bool any_slot = false;
 
-    // Both methods add the slot of the keys, and return false if the keys lie in several slots.
+    // Both overloads record the hash slot of the given commands' keys. They return false if the
+    // keys span more than one slot.
     bool Add(const commands::Command& command, commands::Args args);
     bool Add(const QueuedCommands& queue);
   };
@@ -169,7 +172,8 @@ class Redirect {
 // The last rule also applies to confirmed logins, because the user may have lost a permission since
 // the login. Only the default user is exempt, as long as it has all permissions.
 
-// The class is thread-safe. Only the owner of a batch may pass it or its session in.
+// The class is thread-safe, but a batch or its session may be passed in only by the thread that
+// owns the batch.
 class Authorizer {
  public:
   // The collaborators must outlive every call.
@@ -177,11 +181,11 @@ class Authorizer {
              const ClientGate* gate, CommandRecorder* recorder)
       : node_(node), keyspace_(keyspace), users_(users), gate_(gate), recorder_(recorder) {}
 
-  // Returns true if this node's users include every acknowledged change.
+  // Returns true if this node has applied every acknowledged change to the ACL users.
   bool UsersAreCurrent() const { return CaughtUp() && node_->ReadAllowed(); }
-  // Logs a new connection in as the first enabled user that its certificate names; without one, it
-  // stays the default user. Returns kAwaitRead if the batch must wait for current users, or else
-  // kDone.
+  // Logs a new connection in as the first enabled ACL user named in its TLS certificate. If there
+  // is no such user, the connection keeps the default user. Returns kAwaitRead if the batch must
+  // first wait for this node's ACL users to be up to date, or else kDone.
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that is possible without waiting.
   void ConfirmLogin(Batch& batch);
@@ -190,17 +194,18 @@ class Authorizer {
   // request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
-  // CheckLogin and CheckPermissions return the text of an error, or an empty string. Call
-  // CheckLogin first, because it updates the session's user.
+  // CheckLogin and CheckPermissions return an error message, or an empty string on success. Call
+  // CheckLogin first, because it updates the session's ACL user.
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);
-  // Repeats CheckLogin and CheckPermissions for an admitted command whose user has changed.
+  // Repeats CheckLogin and CheckPermissions for a command whose ACL user has changed since the
+  // command was admitted.
   std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
                       int db);
 
-  // Refuses the queued commands that the user may no longer run. As in Redis, the others still run.
-  // The transaction begins in database `db`.
+  // Marks as refused the queued commands that the ACL user may no longer run. As in Redis, the rest
+  // of the transaction still runs. `db` is the database in which the transaction begins.
   void RecheckQueued(const SessionState& session, QueuedCommands& queue, int db);
 
  private:
@@ -216,10 +221,10 @@ class Authorizer {
 
 // --- admission ---
 
-// Each Admit method returns nullopt if the request may continue. Otherwise it returns the pass's
-// next step: the request has been rejected, or must run again later.
+// Each Admit method returns nullopt if the request may continue. Otherwise the request has been
+// rejected or must run again later, and the method returns the pass's next step.
 //
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// The class is thread-safe, but a batch may be passed in only by the thread that owns it.
 class Admission {
  public:
   // Reasons to refuse the writes of clients. They do not stop the server's own writes.
@@ -239,14 +244,14 @@ class Admission {
         recorder_(recorder) {}
 
   // Checks the queue deadline and the circuit breaker when a thread takes the batch from the
-  // channel.
+  // priority channel.
   void AdmitPass(Batch& batch);
-  // Checks the request's form, its user, and the state of this node.
+  // Checks the request's command name and argument count, its ACL user, and the state of this node.
   std::optional<Step> Admit(Batch& batch, Request& request);
   // Checks that this node's data are as fresh as the connection demands.
   std::optional<Step> AdmitRead(Batch& batch, Request& request);
-  // Checks that this node accepts writes. Admit calls this too, but not for scripts, because it
-  // cannot know whether they write.
+  // Checks that this node accepts writes. Admit also calls this, except for scripts, because Admit
+  // cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
   std::string_view WriteError(const Request& request, bool adds_data = true) const;
@@ -254,11 +259,11 @@ class Admission {
   bool Serves(const Batch& batch) const;
   // Returns true if Serves() would return true for every batch. Takes no lock.
   bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
-  // Checks that the request, added to the `used_bytes` that its log record already has, stays
-  // within raft::kRecordBytesMax. Other nodes would refuse a larger record.
+  // Checks that adding the request keeps its log record within raft::kRecordBytesMax, because other
+  // nodes would refuse a larger record. `used_bytes` is the record's size so far.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
-  // Checks a request against the current slot states. Used when the applier has skipped the records
-  // of the request's pass, because their raft::Guard failed.
+  // Checks a request against the current slot states. Used after a failed raft::Guard has made the
+  // applier skip the records of the request's pass.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
   uint64_t slots_version() const { return slots_.version(); }
@@ -272,7 +277,7 @@ class Admission {
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
-  // Returns the text of an error, or an empty string.
+  // Returns an error message, or an empty string if the session may run the command.
   std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
   std::optional<Step> Place(Batch& batch, Request& request);
   bool MayLackSlotMap() const;

@@ -128,13 +128,14 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
   if (progress_.index == 0 && path_ != nullptr) path_->pubsub.OnEntryApplied(entry.index);
-  // A net loop wakes the receivers of push messages at the end of its iteration.
+  // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
+  // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
   return status;
 }
 
-// Writes the key for PlantDivergence. If the write would block and must not, a later entry tries
-// again.
+// Writes the key for PlantDivergence. If the write would block and this thread must not, it is
+// retried at a later entry.
 void Applier::WritePlantedKey() {
   const std::string value = std::to_string(node_id_);
   const std::string_view args[] = {"set", "planted-divergence", value};
@@ -214,14 +215,14 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     }
     if (reader_.kind() == raft::RecordKind::kOrigin) {
       const raft::Origin& origin = reader_.origin();
-      // These records are a write that this node has forwarded to the leader. TakeForwarded returns
-      // its proposal only once, so applying it must not stop halfway: leave it to a thread that may
+      // These records may be a write that this node forwarded to the leader. TakeForwarded returns
+      // the proposal only once, so applying it must not stop halfway. Leave it to a thread that may
       // block.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
       raft::Proposal* const ours = origin.node == node_id_
                                        ? forwarded_->TakeForwarded(origin.run_id, origin.sequence)
                                        : nullptr;
-      if (ours == nullptr) continue;  // The records are replayed like any others.
+      if (ours == nullptr) continue;  // No local proposal, so replay the records from the log.
       records.remove_prefix(origin.length);
       ApplyOwn(position, ours);
       continue;
@@ -327,7 +328,8 @@ ReplyWriter Applier::DiscardedReply() {
   return reply;
 }
 
-// Prefetches the keys of the first records. Returns the size of the remaining records in bytes.
+// Prefetches the keys of the first few records. Returns the size in bytes of the records that were
+// not prefetched.
 size_t Applier::PrefetchRecords(std::string_view records) {
   keyspace::Prefetch prefetch(*keyspace_);
   while (!prefetch.full() && ahead_.Next(&records)) {
@@ -440,7 +442,8 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
   if (refusal.empty()) [[likely]] {
     run(args);
   } else if (args[0] == commands::kLoggedOnce) {
-    // A retry can still be answered from its receipt.
+    // The call is banned, but still run the ONCE wrapper: if this is a retry, it can be answered
+    // from the receipt of the earlier attempt.
     run(commands::RefusedOnceArgs(args, refusal));
   } else {
     reply.Error(refusal);
@@ -452,7 +455,8 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
 bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   const TraceScope trace(batch.trace_id);
   if (PassTimes& times = batch.outcome.times; times.sampled && times.log.committed == 0)
-    times.log.committed = Ticks::Now();  // A forwarded write has no local commit time.
+    // No commit time is recorded for a forwarded write, so use the current time.
+    times.log.committed = Ticks::Now();
   SessionState& session = batch.session();
   Pass& pass = batch.pass;
   const std::string& user = session.user().name;
@@ -470,7 +474,8 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A blocking command that found nothing has no reply to delay for the clients that it woke.
+    // Passing the batch delays its reply until any woken clients are served. A blocking command
+    // that found nothing has no reply yet, so pass null for it.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
@@ -489,9 +494,11 @@ void Applier::ServeBlocked(Batch* cause) {
   for (Batch* const woken : path_->blocked.TakeServable()) runner_->RunWoken(*woken, cause);
 }
 
-// Prefetches the keys of requests from `first` on. Returns the index of the first one not covered.
+// Prefetches the keys of the requests from index `first` on. Returns the index of the first request
+// that was not prefetched.
 size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
-  // Prefetching does not speed up a single lookup, unless a script has to start first.
+  // Skip prefetching for a single request, because it would not speed up the lookup. A script is
+  // the exception: the prefetch overlaps with the script's startup.
   const Request& head = batch.requests[first];
   const bool is_script = head.state == RequestState::kWrite && head.command->Is(commands::kScript);
   if (batch.pass.next - first == 1 && !is_script) return batch.pass.next;
@@ -548,7 +555,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
 
 bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
                          ReplyWriter& reply) {
-  // This node applies the logged form, as the other nodes do, but reports what the client sent.
+  // Apply the logged form of the command, as the other nodes do, but report it in the form that the
+  // client sent.
   const Args args = batch.LoggedArgsOf(request);
   const Command& command =
       request.logged_args.empty() ? *request.command : *CommandTable::Get().Find(args);
@@ -567,8 +575,8 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
-  // A net loop leaves a read of a large value to another thread. The value may have grown since the
-  // read was attached.
+  // A net loop must not read a large value, so hand over to a thread that may block. The value may
+  // have grown since the read was attached to the pass.
   if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;
@@ -597,7 +605,8 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
   path_->transactions.Run(batch, request, position.access,
                           CommandSeed(position.seed, position.ordinal), reply, refusal);
   watch_.EndRecord();
-  // A transaction without writes has no record, so the other nodes do not count it.
+  // A transaction without writes is not logged, so it must not use up an ordinal: the other nodes
+  // never see it.
   if (writes) ++position.ordinal;
   return true;
 }

@@ -44,9 +44,9 @@ class InternalWrite;
 struct Request;
 struct RequestPath;
 
-// Returns true if the records under `guard` take effect: the guard's user has not changed, and
-// neither have the slot states, unless the guard accepts any. `slots_version` is the current
-// version of the slot states.
+// Returns true if the records protected by `guard` should be applied. That requires that the
+// guard's ACL user is unchanged, and that the slot states are unchanged too, unless the guard
+// accepts any slot states. `slots_version` is their current version.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
 // Returns the number of command and transaction records in `records`.
@@ -60,16 +60,16 @@ class Applier final : public raft::StateMachine {
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
   ~Applier() override;
 
-  // Receives the name and the bytes of each poison record, which all nodes skip because it has
-  // crashed or hung one of them (raft/node/poison_tracker.h). The callback may block.
+  // Callback that receives the name and the bytes of each skipped poison record, that is, a record
+  // that has crashed or hung a node (raft/node/poison_tracker.h). The callback may block.
   using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
-  // Lets the applier answer clients. Call this before the node starts. `path` is not a constructor
-  // argument, because it needs the Raft node, which is created after the applier. It must outlive
-  // every call.
+  // Lets the applier answer clients. Call this before the node starts. `path` must outlive every
+  // call to the applier. It cannot be a constructor argument, because it needs the Raft node, which
+  // is created after the applier.
   void Connect(RequestPath* path, OnPoisonSkip on_poison_skip);
-  // Call this before the node starts. `forwarded` holds the proposals of this node's clients that
-  // another node appends to the log.
+  // `forwarded` holds the proposals that this node has forwarded to the leader for its clients.
+  // Call this before the node starts.
   void SetForwarded(raft::NodeId self, raft::ForwardedProposals* forwarded) {
     node_id_ = self;
     forwarded_ = forwarded;
@@ -110,8 +110,8 @@ class Applier final : public raft::StateMachine {
   struct ApplyPosition {
     keyspace::AccessContext access;
     uint64_t seed = 0;
-    // The position of the next command or transaction within the entry, from which its random seed
-    // is derived. Skipped records count too, so this equals raft::RecordPosition::record.
+    // The zero-based number of the next command or transaction within the entry, used to derive its
+    // random seed. Skipped records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
     uint64_t feature_level = raft::kBaseFeatureLevel;
   };
@@ -121,7 +121,7 @@ class Applier final : public raft::StateMachine {
     raft::LogIndex index = 0;  // 0 between entries.
     ApplyPosition position;
     size_t proposals = 0;  // Local proposals that are completely applied.
-    size_t replayed = 0;   // Bytes already replayed from the current records.
+    size_t replayed = 0;   // Bytes already consumed from the records being replayed.
   };
 
   void WritePlantedKey();
@@ -137,7 +137,7 @@ class Applier final : public raft::StateMachine {
                 uint64_t db, resp::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
-  // Notifies keyspace listeners and serves the blocked clients that the record has woken. Call this
+  // Notifies keyspace listeners, and serves any blocked clients woken by the record. Call this
   // after each command, transaction or script. `cause` is the batch that proposed the record, or
   // null.
   void EndRecord(Batch* cause);
@@ -148,15 +148,16 @@ class Applier final : public raft::StateMachine {
   Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
   Status SkipPoisonRecord(ApplyPosition& position, std::string_view bytes);
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
-  // Returns the error with which a ban refuses the transaction, or an empty string.
+  // Returns the error reply if the transaction is banned (bans.h), or else an empty string.
   std::string RefuseBanned(const Request& exec) const;
   // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
   // fallen behind, so the next change of a key may have to write checkpoint data first.
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
-  // Returns the table row of a logged write. Returns null if the write is invalid, in which case
-  // all nodes skip it.
+  // Returns the command table entry for a logged write. Returns null if the write is invalid, in
+  // which case all nodes skip it.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
-  // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
+  // Returns a writer for replies that will be discarded, because no client on this node is waiting
+  // for them. The writer drops the large parts of a reply.
   resp::ReplyWriter DiscardedReply();
   size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
@@ -167,8 +168,9 @@ class Applier final : public raft::StateMachine {
                  resp::ReplyWriter& reply);
   bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
                  resp::ReplyWriter& reply);
-  // Proposes the commands of the blocked clients that the last record has woken. `cause` is that
-  // record's batch, or null. Its reply is delayed until those commands have finished.
+  // Proposes the commands of any blocked clients woken by the last record. `cause` is the batch
+  // that proposed the record, or null. The reply to `cause` is delayed until the woken commands
+  // have finished.
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
@@ -176,7 +178,7 @@ class Applier final : public raft::StateMachine {
   keyspace::Keyspace* const keyspace_;
   keyspace::Checkpointer* const checkpointer_;
   datadir::SnapshotKeeper* const snapshots_;
-  // Unset in an applier without clients, such as that of an offline replay.
+  // These fields are unset if the applier has no clients, as in an offline replay.
   RequestPath* path_ = nullptr;
   std::unique_ptr<BatchRunner> runner_;
   OnPoisonSkip on_poison_skip_;

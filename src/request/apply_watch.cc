@@ -26,8 +26,8 @@ namespace {
 constexpr int64_t kLookMs = 100;
 constexpr int64_t kStallMs = 1000;
 constexpr int64_t kStallLogIntervalMsMax = 60'000;
-// A record that uses no processor time for this long is deadlocked, unless it may be waiting for
-// the disk.
+// A record counts as deadlocked if it uses no CPU time for this long. The limit is kDiskWaitFactor
+// times higher while the record may be waiting for the disk.
 constexpr int64_t kBlockedMsMax = 10'000;
 constexpr int64_t kDiskWaitFactor = 30;
 constexpr int64_t kLooksPerFileRetry = 50;
@@ -71,7 +71,7 @@ class MarkBytes {
   size_t size_ = 0;
 };
 
-// A text that is formatted without allocating, for signal handlers.
+// A short string that is formatted without allocating, for use in signal handlers.
 class ShortText {
  public:
   template <typename... Values>
@@ -95,7 +95,8 @@ void WriteBestEffort(int fd, std::string_view text) {
   [[maybe_unused]] const ssize_t written = write(fd, text.data(), text.size());
 }
 
-// Gives its thread a stack for signal handlers, which need one after a stack overflow.
+// Gives the calling thread an alternate signal stack, so that handlers can run after a stack
+// overflow.
 class SignalStack {
  public:
   SignalStack() {
@@ -170,7 +171,8 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
   static std::once_flag installed;
   std::call_once(installed, [] {
     void* frame = nullptr;
-    backtrace(&frame, 1);  // The first call loads a library, which is unsafe in a handler.
+    // Call backtrace once now: its first call loads a library, which is unsafe in a signal handler.
+    backtrace(&frame, 1);
     struct sigaction action{};
     action.sa_sigaction = OnSignal;
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_RESTART;
@@ -194,7 +196,7 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // If the mark could not be written, try to remove the file and continue. A stale file could
+  // If the mark could not be written, try to remove the mark file and continue. A stale file could
   // falsely prove that a record was never applied, whereas a missing one only keeps this node from
   // skipping poison records.
   if (status.ok() || rule.idle.proof || !datadir::RemoveApplyMark(dir_).ok()) return status;
@@ -264,17 +266,19 @@ ApplyWatch::Suspension::~Suspension() {
   if (name_ != nullptr) t_applying->name_ = name_;
 }
 
-// A failed check and an exception that nobody catches, such as bad_alloc, arrive as SIGABRT.
+// Handles fatal signals and the watchdog's hang signal. Failed checks and uncaught exceptions, such
+// as bad_alloc, arrive here as SIGABRT.
 void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
   ApplyWatch* const watch = t_applying;
   const Sample sample = watch != nullptr ? watch->TakeSample() : Sample();
   const bool hang = number == HangSignal();
-  // The record may have ended before the signal arrived.
+  // Ignore the watchdog's signal if the hung record finished before the signal arrived.
   if (hang && (sample.name == nullptr || sample.position.index != watch->hung_index_ ||
                sample.position.record != watch->hung_record_)) {
     return;
   }
-  t_applying = nullptr;  // A crash in this handler ends the process.
+  // Clear this first, so that a second crash inside this handler just ends the process.
+  t_applying = nullptr;
   if (watch != nullptr) {
     const ShortText where = sample.name != nullptr
                                 ? NameRecord(sample.position, sample.name)
@@ -297,7 +301,7 @@ void ApplyWatch::Fail(const Sample& sample) {
   const bool marked =
       Write(rule_.Failure(sample.position, sample.term, /*certain=*/true), sample.name);
   WriteBacktrace();
-  // Without a mark, the next run would fail in the same way.
+  // Restart only if the mark was written. Without it, the next run would fail in the same way.
   if (marked && restarts_) execv("/proc/self/exe", restart_argv_.data());
 }
 

@@ -37,7 +37,8 @@ class ApplyWatch {
   // Node state that the watchdog samples.
   struct Probe {
     raft::LogIndex applied = 0;
-    int64_t processor_ms_max = 0;    // More CPU time than any record within its budget needs.
+    // CPU time limit; a record that stays within its budget needs less.
+    int64_t processor_ms_max = 0;
     bool writes_checkpoint = false;  // A checkpoint is running, so a record may wait for disk.
   };
 
@@ -46,13 +47,14 @@ class ApplyWatch {
   ApplyWatch(const ApplyWatch&) = delete;
   ApplyWatch& operator=(const ApplyWatch&) = delete;
 
-  // Returns the mark of the last run, and stores marks in `dir` from now on. Without this call, the
-  // watch only logs.
+  // Reads the mark file in `dir`, and returns the mark that the previous run left there. If Open is
+  // never called, the watch logs failures but stores no marks.
   raft::ApplyMark Open(const std::string& dir, uint64_t disk_id, raft::LogIndex last_index);
   // Starts the watchdog, and installs the process's signal handlers. Call this at most once, before
   // the first entry. `restart_args` is the argv for the restart after a failure.
   void Start(std::function<Probe()> probe = nullptr, std::vector<std::string> restart_args = {});
-  // Makes a later failure exit instead of restart, for shutdown. Any thread may call this.
+  // Call this at shutdown. A later crash or hang then exits the process instead of restarting it.
+  // Any thread may call this.
   void CancelRestart() { restarts_ = false; }
   // Stops the watchdog. `probe` is not called afterwards.
   void Stop() { thread_.Stop(); }
@@ -101,8 +103,8 @@ class ApplyWatch {
   };
 
   static void OnSignal(int number, siginfo_t* info, void* context);
-  // Marks the record as certainly failed, and restarts the process. If it returns, the process must
-  // exit. file_mu_ stays locked, so nothing overwrites the mark.
+  // Writes a mark saying that the record has certainly failed, and restarts the process. If Fail
+  // returns, the process must exit. file_mu_ stays locked, so that nothing overwrites the mark.
   void Fail(const Sample& sample) KIWI_NO_THREAD_SAFETY_ANALYSIS;
   Sample TakeSample() const;
   void Run();
@@ -123,7 +125,7 @@ class ApplyWatch {
   std::string dir_;
   uint64_t disk_id_ = 0;
   raft::LogIndex replay_end_ = 0;
-  raft::LogIndex trace_end_ = 0;  // The records up to this entry are marked in advance.
+  raft::LogIndex trace_end_ = 0;  // Records up to this index are marked before they are applied.
   datadir::StoredMark last_run_;
   std::function<Probe()> probe_;
   std::vector<std::string> restart_args_;
@@ -140,12 +142,14 @@ class ApplyWatch {
   std::atomic<pid_t> thread_id_{0};
   std::atomic<clockid_t> thread_clock_{0};
 
-  // The applying thread never holds this lock within a record, so its signal handler may take it.
+  // The applying thread never holds this lock while it runs a record, so its signal handler can
+  // take the lock without deadlocking.
   mutable Mutex file_mu_;
   int fd_ KIWI_GUARDED_BY(file_mu_) = -1;
   raft::MarkRule rule_ KIWI_GUARDED_BY(file_mu_);
   bool replaying_ KIWI_GUARDED_BY(file_mu_) = true;
-  std::atomic<bool> file_missing_{false};  // The watchdog retries creating the file.
+  // While set, the watchdog keeps trying to create the mark file.
+  std::atomic<bool> file_missing_{false};
   // The record that the watchdog has found to hang.
   std::atomic<raft::LogIndex> hung_index_{0};
   std::atomic<uint64_t> hung_record_{0};

@@ -17,8 +17,8 @@ namespace {
 
 constexpr size_t kBanNameBytesMax = 64;
 
-// Returns the SHA-1 of the script or the name of the function that the call runs, or an empty
-// string.
+// Returns the script's SHA-1 or the function's name if the call runs a script or a function, or
+// else an empty string.
 std::string ProgramOf(Args call) {
   const Args args = InnerArgs(call);
   return args[0] == kLoggedScript && args.size() > 1 ? LoggedProgramName(args[1]) : "";
@@ -44,7 +44,7 @@ uint64_t HashCalls(LoggedCalls calls) {
 }
 
 // Applies _void, the logged decision to skip a poison record. Nothing is left to do here, because
-// nodes act on it earlier, when they scan the log ahead of the applier.
+// nodes act on the decision earlier, when they scan the log ahead of the applier.
 void ApplyPoisonSkip(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {

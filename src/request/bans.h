@@ -17,10 +17,11 @@
 namespace kiwi::commands {
 
 inline constexpr std::string_view kBansRecord = "bans";
-// `_unban position` lifts the ban of the record at this position.
+// `_unban <position>` lifts the ban on the poison record at that log position.
 inline constexpr std::string_view kUnbanCommand = "_unban";
 
-// Returns the call that a logged ONCE or upload wraps, or else `args`.
+// If `args` is the logged form of a ONCE or an upload, returns the wrapped call. Otherwise returns
+// `args` unchanged.
 Args InnerArgs(Args args);
 
 // The logged commands of one record: a single one, or the writes of a transaction.

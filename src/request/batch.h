@@ -161,7 +161,8 @@ struct Request {
   const commands::Command* const command;  // Null for an unknown command.
   const uint32_t first_arg;
   const uint32_t arg_count;
-  // If set, the only argument is the error text, and the connection will close.
+  // True for a request that could not be parsed. Its only argument is then the error text, and the
+  // connection will close.
   const bool protocol_error = false;
 
   // --- as executed ---
@@ -169,18 +170,19 @@ struct Request {
   uint8_t resp_version = 2;      // The session's protocol version at execution.
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
   bool expiry_proposed = false;  // The read has already proposed to delete its expired keys.
-  uint8_t expiry_failures = 0;   // How often that proposal was lost in a leader change.
+  // How many times a proposal to delete the read's expired keys was lost in a leader change.
+  uint8_t expiry_failures = 0;
   bool suppression_decided = false;
   bool tracking_decided = false;
   bool reported = false;       // The statistics have counted this WATCH or MULTI.
-  bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
+  bool tracked = false;        // CLIENT TRACKING applies to the keys that this request reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool on_replica = false;     // See Placement::on_replica.
   int db = 0;                  // The session's database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
-  // EXEC keeps its transaction until the batch ends, because deferred replies may use the
-  // arguments.
+  // The transaction of an EXEC request. It is kept until the batch ends, because deferred replies
+  // may refer to its arguments.
   std::unique_ptr<Transaction> transaction;
   // The logged form of a script, a ONCE or a write with uploads. Empty for other commands.
   std::vector<std::string_view> logged_args;
@@ -203,8 +205,8 @@ class Requests {
  public:
   // --- for the session, before it submits the batch ---
   void Clear();
-  // The parser appends the arguments of the next request to this vector. Add then makes a request
-  // of the arguments from `first_arg` on.
+  // The parser appends the next request's arguments to this vector. Add then creates a request from
+  // the arguments at index `first_arg` and beyond.
   std::vector<std::string_view>& parsed_args() { return args_; }
   void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority);
   // Adds a final request that reports a parse error. `text` must outlive the request.
@@ -236,8 +238,8 @@ class Requests {
   bool slow() const { return slow_; }
   // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
   bool on_keyspace() const { return on_keyspace_; }
-  // Returns true if a request may be slow by design (BLPOP, WAIT, DEBUG, RAFT …). The duration of
-  // the batch then says nothing about the health of the storage.
+  // Returns true if a request may be slow by design (BLPOP, WAIT, DEBUG, RAFT commands and so on).
+  // The batch's duration then says nothing about the health of the storage.
   bool own_pace() const { return own_pace_; }
 
  private:
@@ -245,7 +247,7 @@ class Requests {
   std::vector<std::string_view> args_;
   std::vector<Request> items_;
   net::InputBlock block_;
-  std::deque<std::string> kept_;  // Strings that replace arguments.
+  std::deque<std::string> kept_;  // Owns the strings that replace parsed arguments.
   size_t input_bytes_ = 0;
   scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool slow_ = false;
@@ -259,7 +261,8 @@ class Requests {
 struct Removal {
   int db = 0;
   std::string key;
-  bool time_only = false;  // The record removes no key and only advances the replicated clock.
+  // If true, the record removes no key and only advances the replicated clock.
+  bool time_only = false;
 
   // Returns the arguments of the internal write. They point into `storage` and this object.
   commands::Args Args(std::array<std::string_view, 2>* storage) const {
@@ -273,7 +276,8 @@ struct BlockedQueue;
 // The reason why a wait ended without a result.
 enum class WaitEnd : uint8_t { kNone, kTimeout, kUnblocked, kClosed, kShutdown };
 
-// The wait of a batch's next command in BlockedClients. It persists across retries of the command.
+// The state of a blocking command, such as BLPOP, that waits in BlockedClients. The state persists
+// across retries of the command.
 class BlockedWait {
  public:
   static constexpr size_t kNoRequest = static_cast<size_t>(-1);
@@ -282,7 +286,7 @@ class BlockedWait {
   size_t request = kNoRequest;  // The index of the blocking request in the batch.
   int64_t deadline_ns = 0;      // Monotonic, or 0 for no timeout.
   int64_t alarm_ns = 0;  // The deadline, or an earlier time at which to check the keys again.
-  bool paused = false;   // The command could run, but CLIENT PAUSE holds it.
+  bool paused = false;   // The command could run, but CLIENT PAUSE is holding it back.
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }
@@ -291,11 +295,12 @@ class BlockedWait {
   friend class BlockedClients;
   uint64_t place_ = 0;  // Order of arrival among waiting clients. 0 before the first wait.
   WaitEnd end_ = WaitEnd::kNone;
-  BlockedQueue* queue_ = nullptr;  // The queue that woke the client, until its command ends.
+  // The queue that woke the client. Set until the woken command ends.
+  BlockedQueue* queue_ = nullptr;
 };
 
 class Batch;
-struct LargeArgs;  // upload.h
+struct LargeArgs;  // Defined in upload.h.
 
 // Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the
 // ACL user or the slot states have changed. A `slots_version` of 0 accepts any slot states.
@@ -315,51 +320,56 @@ enum class Step : uint8_t {
   kBlocked,       // The client waits, and another thread may own the batch already.
 };
 
-// Why a batch may read this node's data:
-//   kNone            It may not read yet.
-//   kWeak            The connection accepts stale data.
-//   kQuorum, kLease  A quorum or the leader's lease proves that it sees all acknowledged writes.
+// The grounds on which a batch may read this node's data:
+//   - kNone: the batch may not read yet.
+//   - kWeak: the connection accepts stale data.
+//   - kQuorum, kLease: a quorum or the leader's lease has proven that the data include all
+//     acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 
-// The state of a wait for the confirmation of a provisional login. If the wait fails, the batch
-// continues with the login unconfirmed (admission.h).
+// Whether the batch is waiting for its provisional login to be confirmed. If the wait fails, the
+// batch continues with the login unconfirmed (admission.h).
 enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
 
 // The timing and circuit breaker state of one pass, set when the session submits it.
 // Admission::AdmitPass updates `refused` when the pass leaves the queue.
 struct Submission {
   int64_t since_ns = 0;
-  bool timed = false;  // The response time is measured.
+  bool timed = false;  // True if this pass's response time is measured.
   // Circuit breaker state.
   bool judged = false;   // The breaker counts the outcome of the pass.
   bool refused = false;  // Requests on the keyspace are answered with -TRYAGAIN.
   bool probe = false;
 };
 
-// The progress of a batch. The batch runner writes the fields, unless a comment names the applier.
+// The progress of a batch. The batch runner writes these fields, except for those marked as the
+// applier's.
 struct Pass {
   // --- the current pass, which covers the requests [begin, next) ---
   size_t begin = 0;
   size_t next = 0;  // The first request that has not been executed.
-  // The applier's cursor. It runs over the requests, and then past `next` over `removals`.
+  // The applier's cursor. Below `next` it is a request index; from `next` on it counts through
+  // `removals`.
   size_t applied = 0;
   size_t attached_reads = 0;
   size_t small_calls = 0;  // Calls that are not flagged fast but work on small values.
-  size_t small_end = 0;    // The writes before this request are known to make no value large.
-  bool slow = false;       // Applying the pass may take long.
+  // The writes before this request index are known not to produce large values.
+  size_t small_end = 0;
+  bool slow = false;  // Applying the pass may take long.
   // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
   // Set by the applier if a woken client's pop failed, perhaps because a key has changed its type.
   // The command then checks all its keys again before it fails or blocks.
   bool retry_keys = false;
-  std::string encoded;       // The records for the log.
-  std::string side;          // Replies that must wait for those of earlier writes.
+  std::string encoded;  // The records for the log.
+  std::string side;  // Replies held back until the earlier writes of the pass have been answered.
   uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
-  // The version of the slot states before the first request was admitted. All nodes skip the pass's
-  // records if the version has changed by the time they are applied.
+  // The version of the slot states just before the pass's first request was admitted. All nodes
+  // skip the pass's records if the version has changed by the time they are applied.
   uint64_t slots_version = 0;
   bool skipped = false;  // The guard failed, so the records must be proposed again.
-  // Expired keys that the last records of the pass remove before the next request runs.
+  // Expired keys that must be removed before the next request runs. The records that remove them
+  // come last in the pass.
   std::vector<Removal> removals;
   // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
   // assigned to its writes, and `left` not yet assigned.
@@ -385,8 +395,9 @@ struct Pass {
   LoginWait login_wait = LoginWait::kNone;
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
-  bool met_handover = false;      // A request has had to wait for its slot.
-  uint64_t given_up_slots_version = 0;  // The slots_version of the last failed slot wait.
+  bool met_handover = false;      // A request has had to wait for a slot handover.
+  // The value of slots_version when a wait for a slot handover last failed.
+  uint64_t given_up_slots_version = 0;
 
   bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
@@ -399,7 +410,9 @@ struct PassOutcome {
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
-  PassTimes times;  // Complete only if `sampled`; a timed or traced pass sets at least `dequeued`.
+  // All times are set only if `times.sampled` is true. A timed or traced pass sets at least
+  // `dequeued`.
+  PassTimes times;
 };
 
 // The priority channel and the Raft node call a batch through its virtual functions. ClientBatch
@@ -430,17 +443,17 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Reports a failed request to the span of the batch, if there is one.
   void NoteError(std::string_view error) const;
   bool has_pending_writes() const { return !pass.encoded.empty(); }
-  // Returns the buffer for the pass's next record. The records begin with a guard for the session's
-  // user.
+  // Returns the buffer to which the pass's next record must be appended. If the buffer is empty,
+  // first writes a guard for the session's ACL user.
   std::string* NextRecord();
-  // Discards the records and writes a new guard. The guard holds only while the user's digest is
-  // `user_digest` and the slot states have the pass's version.
+  // Discards the pass's records and writes a new guard. The guard holds only while the ACL user's
+  // digest is `user_digest` and the slot states are at version pass.slots_version.
   void BeginRecords(uint64_t user_digest);
   // Appends the records for `pass.removals`.
   void AppendRemovals();
   bool finished() const { return pass.next >= requests.size(); }
   bool needs_worker() const { return requests.slow() || pass.needs_worker; }
-  // Returns true if the next request is a blocking command that `wait` describes.
+  // Returns true if the next request is the blocking command whose state is in `wait`.
   bool next_blocks() const { return wait.request == pass.next; }
   // Returns true if the next request has been blocked at least once.
   bool next_has_blocked() const { return next_blocks() && wait.waited(); }
@@ -467,16 +480,17 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Calls `write` to produce the reply, which is sent after the replies to the pass's pending
   // writes.
   Step Answer(Request& request, FunctionRef<void(resp::ReplyWriter&)> write);
-  // Finishes a request whose reply the caller has appended, from the offset `begin` on.
+  // Marks the request as answered. The caller must already have appended its reply, starting at
+  // offset `begin`.
   void MarkAnswered(Request& request, size_t begin);
   // Lets the applier answer the request at the pass's log position.
   Step LeaveToApplier(Request& request, RequestState state);
-  // Adds the request's record to the pass, and leaves the request to the applier. The caller has
-  // reserved its memory.
+  // Adds the request's record to the pass, and leaves the request for the applier to answer. The
+  // caller must already have reserved memory for the write.
   Step LogWrite(Request& request);
   // Ends the pass after a request that was left to the applier.
   Step EndPassAfterRequest();
-  // Continues the batch on a worker, after the pending writes if there are any.
+  // Moves the batch to a worker thread. If the pass has pending writes, they are applied first.
   Step MoveToWorker();
   // Ends the pass with records that remove keys.
   Step RemoveFirst(std::vector<Removal> removals);
@@ -495,8 +509,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
 
   // --- raft::Proposal ---
   std::string_view records() const final { return pass.encoded; }
-  // A write is not retried after its client has left. It could pop an element that nobody receives,
-  // or overwrite what the client wrote after reconnecting.
+  // A write is not retried after its client has disconnected. The retry could pop an element that
+  // nobody receives, or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {
     return !session_.closed() && !session_.input_ended() && !session_.record->killed();
   }

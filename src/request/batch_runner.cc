@@ -28,7 +28,7 @@ using raft::ProposalError;
 
 namespace {
 
-// A worker gives other batches a turn after this time.
+// A worker ends a pass after this long, to give other batches a turn.
 constexpr uint64_t kPassNsMax = 10'000'000;
 
 bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
@@ -44,8 +44,8 @@ bool LogsBlockingCommand(const Batch& batch) {
          batch.requests[batch.pass.begin].state != RequestState::kAnswered;
 }
 
-// Returns true if the request may run in the same pass after an elided WATCH (batch.h). It must
-// change no key before EXEC, so that TakeBackWatch can undo it.
+// Returns true if the request may run in the same pass after an elided WATCH (batch.h). Such a
+// request must not change any key before EXEC, so that TakeBackWatch can still rewind the pass.
 bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
   const Command* const command = request.command;
   return command != nullptr && !request.protocol_error &&
@@ -53,8 +53,8 @@ bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
           (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
 }
 
-// Rewinds the pass to its elided WATCH. The requests since then have added no record, and none of
-// their replies has been sent.
+// Rewinds the pass to its elided WATCH. This is safe because the requests after the WATCH have
+// added no records, and none of their replies has been sent.
 void TakeBackWatch(Batch& batch) {
   const size_t watch = batch.session().TakeBackElidedWatch();
   while (batch.pass.next > watch) {
@@ -71,9 +71,9 @@ void DecideTracking(SessionState& session, Request& request) {
   request.tracked = session.tracking().Decide(*request.command);
 }
 
-// Lets a read propose the deletion of its expired keys again, after the first proposal was lost in
-// a leader change. Otherwise the read would return those keys. After kFailuresMax lost proposals,
-// the read is refused.
+// Call this when a pass's proposal was lost in a leader change. If the pass was deleting expired
+// keys for a read, lets the read propose that deletion again; otherwise the read would return the
+// expired keys. After kFailuresMax lost proposals, the read is refused.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty()) return;
@@ -109,7 +109,8 @@ void ClientBatch::Run() {
                CurrentLoop() == nullptr ? "worker" : "net-loop");
   }
   runner_.RunPass(*this);
-  // A net loop wakes the receivers of push messages at the end of its iteration.
+  // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
+  // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
 }
 
@@ -195,7 +196,8 @@ void BatchRunner::RunPass(Batch& batch) {
   if (transaction.elided_watch) TakeBackWatch(batch);
   batch.pass.slow |= batch.pass.encoded.size() > kFastBytes;
   Propose(batch);
-  // A loop writes the log once, after all batches of its iteration.
+  // On a net loop, do not write the log now. The loop writes it once per iteration, for all batches
+  // together.
   if (CurrentLoop() != nullptr) return;
   path_.dispatcher.workers_have_more() ? path_.node.WakeLog() : path_.node.Kick(MayBlock::kYes);
 }
@@ -205,8 +207,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   request.resp_version = static_cast<uint8_t>(session.resp_version());
   request.db = session.db();
 
-  // Continue a request that was admitted before. A blocked client is admitted again only when one
-  // of its keys has an element, or when this node has stopped serving.
+  // Continue a request that has already been admitted. A blocked client goes through admission
+  // again only when one of its keys has an element, or when this node has stopped serving.
   if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
   if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
                               (batch.wait.waited() && path_.admission.Serves(batch)))) {
@@ -277,7 +279,7 @@ std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& reques
   if (batch.requests.bytes_held() < kUploadBytesMin) return std::nullopt;
   std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
   if (large == nullptr) return std::nullopt;
-  // Earlier requests are applied and answered first.
+  // Before the upload begins, end the pass so that earlier requests are applied and answered.
   if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
   large->keeps_input = path_.recorder.monitored();
   batch.large_args = std::move(large);
@@ -350,8 +352,8 @@ void BatchRunner::Advance(Batch& batch) {
 void BatchRunner::RunDeferredReply(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   if (batch.session().closed()) {
-    // Drop the unsent reply parts here, on a worker, because that takes locks for which a net loop
-    // must not wait.
+    // Drop the unsent reply parts here, on a worker. Dropping them takes locks, and a net loop must
+    // not wait for those.
     outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
     KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
@@ -361,14 +363,15 @@ void BatchRunner::RunDeferredReply(Batch& batch) {
 }
 
 void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
-  // If the connection is closed or CLIENT PAUSE is on, use an ordinary pass, which ends or
-  // continues the wait.
+  // If the connection is closed or CLIENT PAUSE is active, hand the batch to the dispatcher. An
+  // ordinary pass then decides whether the client keeps waiting.
   if (batch.session().closed() || path_.dispatcher.paused()) return path_.dispatcher.Resume(batch);
   batch.BeginPass(path_.admission.slots_version());
   batch.session().SetBlocked(false);
   Request& request = batch.requests[batch.pass.next];
   const std::optional<Step> step = path_.admission.Admit(batch, request);
-  // The client's slot is frozen, or the leader is changing. An ordinary pass waits for that.
+  // The command cannot run yet, because its slot is frozen or the leader is changing. Hand the
+  // batch to the dispatcher, so that an ordinary pass does the waiting.
   if (step && step != Step::kDone) return path_.dispatcher.Resume(batch);
   if (!step) ExecuteWrite(batch, request);
   if (!batch.has_pending_writes()) {  // The command was rejected.
@@ -396,7 +399,7 @@ void BatchRunner::ProposeFromApplier(Batch& batch) {
   net::Loop& home = batch.session().loop();
   const net::LoopHold hold(home);
   Propose(batch);
-  home.Wake();  // The loop writes the log at the end of its iteration.
+  home.Wake();  // Wake the session's loop, which writes the log at the end of its iteration.
 }
 
 void BatchRunner::OnApplied(Batch& batch) {
@@ -416,21 +419,21 @@ void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
 
 // Proposes the records of a pass again, after a failed raft::Guard made all nodes skip them. The
 // pass cannot be split, because some of its requests have already changed the session. So if one
-// must wait for its slot, all do.
+// request must wait for a slot handover, the whole pass waits.
 void BatchRunner::ProposeAgain(Batch& batch) {
   Pass& pass = batch.pass;
   pass.slots_version = path_.admission.slots_version();
   pass.skipped = false;
   if (MustAwaitSlots(batch)) {
-    // A blocking command starts over instead of waiting here, which would delay the reply to
-    // the client that woke it.
+    // Restart a blocking command instead of parking it here. Parking it would delay the reply to
+    // the client whose write woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
     return path_.slot_waits.Add(batch);
   }
 
-  // Propose the raft::Guard even if all records are rejected, because the applier puts the replies
-  // in request order.
+  // Propose the raft::Guard even if every write is rejected. The batch must still go through the
+  // applier, which puts the replies in request order.
   batch.BeginRecords(pass.user_digest);
   for (size_t i = pass.begin; i < pass.next; ++i) {
     Request& request = batch.requests[i];
@@ -458,9 +461,9 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
   return false;
 }
 
-// Rejects a request of a skipped pass, and returns true, if its user has lost the permission or its
-// slot has moved away. If the slot was frozen after MustAwaitSlots checked it, the request is not
-// rejected, and the pass is skipped once more.
+// Rechecks a request from a skipped pass. Rejects it and returns true if its ACL user has lost the
+// permission or its slot has moved to another shard. If the slot was frozen after MustAwaitSlots
+// checked it, the request is not rejected, and the pass is skipped once more.
 bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
   const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
                                                       batch.ArgsOf(request), request.db);
@@ -512,8 +515,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   batch.outcome.times.sampled = false;
   if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
 
-  // The node has not retried the write, because the client has left. Close the session, so that its
-  // later writes do not run either.
+  // The node did not retry the write, because the client has disconnected. Close the session, so
+  // that the client's later writes do not run either.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
   if (path_.gate.fenced()) {
@@ -547,9 +550,9 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   CompleteUnlessHeld(batch);
 }
 
-// Returns the batch to its session, unless its reply is delayed for clients that it woke
-// (Pass::held_reply). `held` is dropped after Complete, so a woken client is answered before the
-// client that woke it.
+// Returns the batch to its session, unless its reply must wait for blocked clients that it woke
+// (Pass::held_reply). If this batch is itself a woken client's, `held` is released only after
+// Complete, so that the woken client is answered before the writer that woke it.
 void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);
   if (held.get() != &batch) Complete(batch);
@@ -560,7 +563,8 @@ void BatchRunner::Complete(Batch& batch) {
   path_.memory.Release(batch);
   if (outcome.deferred.pending()) {
     batch.pass.needs_worker = true;
-    // The session sends a full portion, and then submits the batch again for the next one.
+    // Once a full portion of the deferred reply is ready, return to the session, which sends it and
+    // resubmits the batch for the next portion. Until then, a worker keeps writing.
     const bool portion_full =
         outcome.deferred.begun() && outcome.replies.size() >= kPassReplyBytesMax;
     if (!portion_full) return path_.dispatcher.Resume(batch);

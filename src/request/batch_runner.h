@@ -12,8 +12,8 @@ namespace kiwi::request {
 
 struct RequestPath;
 
-// The runner has no state of its own, so any thread may use it. Each public method that gets a
-// non-const batch takes ownership of it.
+// The runner has no state of its own, so any thread may use it. Every public method that takes a
+// non-const Batch takes ownership of that batch.
 class BatchRunner {
  public:
   // `path` must outlive every call.
@@ -24,8 +24,8 @@ class BatchRunner {
   // Writes the next portion of the last pass's deferred replies.
   void RunDeferredReply(Batch& batch);
   // Admits and proposes the command of a blocked client that the applier has woken. `cause` is the
-  // batch whose write woke it, or null. `cause` stays with the caller, but its reply is delayed
-  // until the woken command has finished.
+  // batch whose write woke the client, or null. The caller keeps ownership of `cause`, but the
+  // reply to `cause` is delayed until the woken command has finished.
   void RunWoken(Batch& batch, Batch* cause);
   // Continues after the writes of a pass have been applied, or have failed as a whole.
   void OnApplied(Batch& batch);
@@ -83,7 +83,7 @@ class ClientBatch final : public Batch {
   void ReadReady(raft::ReadProof proof) override;
   void ReadRefused() override;
 
-  bool delayed = false;  // The current pass has waited for room in the channel.
+  bool delayed = false;  // True if the current pass had to wait for room in the priority channel.
 
  private:
   RequestPath& path_;

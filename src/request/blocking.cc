@@ -49,9 +49,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   WaitEnd end = WaitEnd::kNone;
   {
     MutexLock lock(mu_);
-    // Check whether the wait has already been ended. A thread that ends a wait sets one of these
-    // flags before it looks in waiters_, so either it finds the client there or the flag is seen
-    // here.
+    // Check whether another thread has already ended the wait. That thread sets one of these flags
+    // before it looks in waiters_, so either it finds the client there or we see the flag here.
     if (stopping_) end = WaitEnd::kShutdown;
     const SessionState& session = batch.session();
     if (session.closed() || session.input_ended() || session.record->killed())
@@ -72,8 +71,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
         BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
         if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
         if (blocking.version == nullptr || db == nullptr) continue;
-        // Remember the version that this client has seen, so that only a later change of the key
-        // wakes the queue.
+        // Remember the key's current version, so that only a later change to the key wakes the
+        // queue.
         const keyspace::Object* const object = db->FindNoTouch(queue.key);
         if (object != nullptr && object->type() == blocking.type) {
           queue.version = blocking.version(*object);
@@ -96,7 +95,8 @@ BlockedQueue& BlockedClients::QueueOf(int db, std::string_view key,
                                       const commands::Blocking& blocking, const std::string& name) {
   std::list<BlockedQueue>& of_key = queues_[db].try_emplace(std::string(key)).first->second;
   for (BlockedQueue& queue : of_key) {
-    const bool named = queue.blocking->queue != nullptr;  // The name itself may be empty.
+    // Test `queue` rather than the name, because a named queue may have an empty name.
+    const bool named = queue.blocking->queue != nullptr;
     if (queue.blocking->type == blocking.type && queue.name == name &&
         named == (blocking.queue != nullptr)) {
       return queue;
@@ -120,7 +120,7 @@ void BlockedClients::DropIfIdle(BlockedQueue& queue) {
   if (of_key->second.empty()) queues.erase(of_key);
 }
 
-// Removes the client from all queues and returns its batch, or null if it does not wait.
+// Removes the client from all queues and returns its batch, or null if the client is not waiting.
 Batch* BlockedClients::Take(uint64_t client_id) {
   const auto found = waiters_.find(client_id);
   if (found == waiters_.end()) return nullptr;
@@ -249,8 +249,8 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
-// Wakes the queues of the changed key. This runs under the key's stripe lock, as Add does, so a
-// client that has found the key empty cannot miss the change.
+// Wakes the queues of the changed key. Both this method and Add run under the key's stripe lock, so
+// a client cannot miss a change between finding the key empty and joining the queue.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
@@ -262,7 +262,8 @@ void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
     const commands::Blocking& blocking = *queue.blocking;
     const bool fits = change.object != nullptr && change.object->type() == blocking.type;
     queue.servable = fits ? blocking.servable(*change.object, queue.name) : 0;
-    // Clients that depend on the key or on one of its consumer groups must learn that it is gone.
+    // If the command needs the key or one of its consumer groups to exist, and it is gone, wake the
+    // clients so that they find out.
     const bool gone = blocking.needs_key && (!fits || queue.servable == commands::Blocking::kGone);
     queue.recheck = queue.recheck || gone;
     const uint64_t version =
@@ -309,7 +310,8 @@ std::vector<Batch*> BlockedClients::TakeServable() {
     for (BlockedQueue* const queue : std::exchange(woken_queues_, {})) {
       const bool all = std::exchange(queue->recheck, false);
       while (all || queue->servable > queue->in_flight) {
-        Batch* const batch = First(*queue, &looking);  // `woken` keeps the queue alive.
+        // `woken` is still set, so First cannot free the queue.
+        Batch* const batch = First(*queue, &looking);
         if (batch == nullptr) break;
         Take(batch->session().id());
         const bool proposes =
@@ -356,8 +358,8 @@ namespace {
 
 // The polling interval. Followers usually answer within a few intervals.
 constexpr auto kPollInterval = std::chrono::milliseconds(2);
-// The interval of requests for the followers' synced index. With raft.fsync everysec, a sync takes
-// up to a second.
+// How often to ask the followers for their synced index. With raft.fsync everysec, they may take up
+// to a second to sync.
 constexpr int64_t kAskAgainNs = 20'000'000;
 
 }  // namespace
@@ -370,7 +372,8 @@ ReplicaWaits::Progress::Progress(raft::Node& node)
 
 bool ReplicaWaits::Progress::IsOver(const AwaitedNodes& awaited) const {
   if (!awaited.synced) return !leads_ || written_.With(awaited.index) >= awaited.replicas;
-  if (awaited.own && !node_.replicas().log_on_disk()) return true;  // The handler replies an error.
+  // Without an on-disk log, do not wait: the WAITAOF handler will reply with an error.
+  if (awaited.own && !node_.replicas().log_on_disk()) return true;
   if (awaited.own && node_.replicas().OwnSyncedIndex(awaited.index) < awaited.index) return false;
   return synced_.With(awaited.index) >= awaited.replicas;
 }
@@ -386,9 +389,12 @@ void ReplicaWaits::Add(Batch* batch, const AwaitedNodes& awaited, int64_t deadli
     MutexLock lock(mu_);
     const bool started = thread_.joinable() || stopping_ ||
                          StartThread("kiwi-wait", &thread_, [this] { Thread(); }).ok();
-    if (!stopping_ && started) {  // Otherwise the command replies with the current count.
+    // Wait only if the polling thread is running. Otherwise the batch is resumed at once, and the
+    // command replies with the current count.
+    if (!stopping_ && started) {
       waiting_.push_back({batch, awaited, deadline_ns});
-      if (waiting_.size() == 1) changed_.NotifyAll();  // Otherwise the thread is polling.
+      // Only the first waiter needs to wake the thread; with other waiters, it is already polling.
+      if (waiting_.size() == 1) changed_.NotifyAll();
       return;
     }
   }
@@ -415,8 +421,8 @@ void ReplicaWaits::Resume(const std::vector<Waiting>& over) {
   }
 }
 
-// Removes and returns the waits that have ended. It queries the node once for all of them, before
-// it takes the lock that Add needs.
+// Removes and returns the waits that have ended. Reads the replication progress once for all waits,
+// and does so before taking mu_, so that Add is not held up.
 std::vector<ReplicaWaits::Waiting> ReplicaWaits::TakeEnded() {
   const Progress progress(*node_);
   const int64_t now_ns = clock_->MonotonicNs();
@@ -479,13 +485,16 @@ SlotWaits::SlotWaits(keyspace::SlotStates* slots, Clock* clock, Dispatcher* disp
 void SlotWaits::Add(Batch& batch) {
   {
     MutexLock lock(mu_);
-    // The version rises before ResumeAll takes the lock, so no change is missed.
+    // No slot change can be missed here, because the version is incremented before ResumeAll takes
+    // the lock.
     if (!stopping_ && slots_.version() == batch.pass.slots_version) {
       waiting_.push_back({.batch = &batch, .deadline_ns = clock_->MonotonicNs() + kSlotWaitNsMax});
       return;
     }
   }
-  GiveUp(batch);  // Has no lasting effect if the slot states have already changed.
+  // If the slot states have already changed, giving up is harmless: it applies only to their old
+  // version.
+  GiveUp(batch);
 }
 
 void SlotWaits::ResumeAll() {
@@ -556,8 +565,8 @@ bool PopsFromAnyKey(const Request& request) {
 enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
 
 // Checks whether the blocking command can be answered now. Once the client has blocked, only a key
-// of the type that the command expects ends the wait. As in Valkey, the command then fails if an
-// earlier key holds another type.
+// of the expected type ends the wait. As in Valkey, the command then fails if a key earlier in its
+// argument list has a different type.
 Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
   const commands::Blocking& blocking = *request.command->spec->blocking;
   const Args args = batch.ArgsOf(request);
@@ -574,9 +583,9 @@ Found FindResult(const Batch& batch, const Request& request, const keyspace::Db&
   return Found::kNothing;
 }
 
-// Returns why the wait has ended, or kNone. Also checks for a disconnect or a timeout itself,
-// because BlockedClients no longer watches a client that it has woken, and that client's pop may
-// have been lost in a leader change.
+// Returns why the wait has ended, or kNone. Also checks directly for a disconnect or a timeout.
+// That is needed because BlockedClients stops watching a client once it wakes it, and the client's
+// pop may then be lost in a leader change.
 WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   const BlockedWait& wait = batch.wait;
   if (batch.session().closed()) return WaitEnd::kClosed;
@@ -633,7 +642,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const Args args = batch.ArgsOf(request);
   const std::optional<int64_t> timeout_ms = blocking.timeout_ms(args);
   if (!timeout_ms) return std::nullopt;
-  // The command gets a pass of its own, so that earlier replies are sent however long it waits.
+  // Give the blocking command a pass of its own, so that earlier replies are sent before it starts
+  // to wait.
   if (batch.pass.next != batch.pass.begin || batch.has_pending_writes() ||
       !batch.outcome.replies.empty())
     return Step::kEndPass;
@@ -641,29 +651,29 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     batch.wait = {};
     batch.wait.request = batch.pass.next;
     batch.wait.deadline_ns = DeadlineNs(*timeout_ms);
-    // Forget a CLIENT UNBLOCK that came too late for the previous wait.
+    // Discard any CLIENT UNBLOCK that arrived after the previous wait had ended.
     session.record->TakeUnblocked();
   }
   if (const WaitEnd end = EndOfWait(batch, request, clock_->MonotonicNs()); end != WaitEnd::kNone)
     return AnswerEndedWait(batch, request, end);
 
-  // Check the keys. The stripes stay locked until the client is queued, so no change is missed.
+  // Check the keys. The stripe locks are held until the client is queued, so no change is missed.
   keyspace::DueKeys due = reads_->NewDueKeys();
   const keyspace::StripeLock lock(*keyspace_,
                                   commands::CommandTable::Stripes(*request.command, args),
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-  // A resumed client gets here before Admission::Admit. If its slot has moved to another shard,
-  // continue, so that Admit redirects it.
+  // A resumed client reaches this point before Admission::Admit has run. If its slot has moved to
+  // another shard, stop waiting, so that Admit redirects the client.
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
   const Found found =
       slot == keyspace::SlotState::kServed ? FindResult(batch, request, db) : Found::kNothing;
   const bool has_result = found != Found::kNothing;
-  // The dispatcher pauses new writes during CLIENT PAUSE. A client that blocked before the
-  // pause keeps waiting here.
+  // During CLIENT PAUSE, the dispatcher holds back only new writes. A write command that blocked
+  // before the pause must be held back here, even if its key now has an element.
   batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
                       dispatcher_->paused();
   const bool ready = has_result && !batch.wait.paused;
@@ -676,8 +686,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   // the client as blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
-  // Set the alarm even if the command is ready, because it must wait after all if it finds nothing
-  // when applied.
+  // Set the alarm even if the command is ready. It may still find nothing when it is applied, and
+  // must then wait.
   BlockedWait& wait = batch.wait;
   const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
   const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
@@ -707,7 +717,8 @@ std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& req
   }
   const std::optional<WaitArgs> wait = ParseWait(batch.ArgsOf(request), session.last_write());
   if (!wait || replica_waits_->IsOver(wait->awaited)) return std::nullopt;
-  // Earlier replies are sent first, because a waiting client may receive push messages.
+  // Send the earlier replies before waiting, because push messages may be sent to the client during
+  // the wait.
   if (!batch.outcome.replies.empty()) return Step::kEndPass;
   session.SetBlocked(true);
   batch.pass.awaited_replicas = true;
@@ -717,7 +728,8 @@ std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& req
 
 // Returns the monotonic time at which a wait ends, or 0 for a wait without a timeout.
 int64_t BlockingController::DeadlineNs(int64_t timeout_ms) const {
-  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;  // 34 years, which still fit as nanoseconds.
+  // about 34 years; fits in int64_t as nanoseconds
+  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;
   return timeout_ms == 0 ? 0
                          : clock_->MonotonicNs() + std::min(timeout_ms, kTimeoutMsMax) * 1'000'000;
 }
@@ -732,7 +744,8 @@ Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd
   return AnswerUnserved(batch, request, {});
 }
 
-// Answers and reports a call with `error`, or with the reply for a timeout if that is empty.
+// Answers a blocking command that was not served, and records the call. The reply is `error`, or
+// the command's timeout reply if `error` is empty.
 Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::string_view error) {
   return batch.Answer(request, [&](ReplyWriter& reply) {
     CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
@@ -785,7 +798,8 @@ BlockingController::Wakes BlockingController::MayWake(const Command& command, Ar
   return command.Is(commands::kAllStripes) ? Wakes::kByUnnamedKey : Wakes::kNobody;
 }
 
-// Commands such as LPUSH never end the pass, so that a pipeline of them needs only one disk sync.
+// Push commands such as LPUSH never have to wait for the next pass, so that a pipeline of them
+// needs only one disk sync.
 bool BlockingController::MaySeeElements(const Batch& batch, const Request& request,
                                         Wakes wakes) const {
   if (wakes == Wakes::kNobody || request.command == nullptr || IsPush(*request.command))

@@ -47,16 +47,16 @@ namespace kiwi::request {
 
 // The clients that wait for one key and are served in order. BlockedClients owns the queue.
 struct BlockedQueue {
-  const commands::Blocking* blocking;  // All clients have the same `type` and `servable`.
+  const commands::Blocking* blocking;  // All clients in the queue share its `type` and `servable`.
   std::string name;                    // The result of Blocking::queue.
   int db;
   std::string key;
-  std::map<uint64_t, uint64_t> clients;  // Client ids by position.
+  std::map<uint64_t, uint64_t> clients;  // Client ids, keyed by order of arrival.
   size_t in_flight = 0;                  // Woken clients whose commands are in flight.
-  size_t servable = 0;                   // How many clients the key's last value can serve.
-  uint64_t version = 0;                  // Blocking::version of the key when last seen.
-  bool recheck = false;                  // All clients must check their keys again.
-  bool woken = false;                    // The next TakeServable will visit the queue.
+  size_t servable = 0;   // How many clients the key can serve, as of its last change.
+  uint64_t version = 0;  // Blocking::version of the key when last seen.
+  bool recheck = false;  // All clients must check their keys again.
+  bool woken = false;    // The next TakeServable will visit the queue.
 };
 
 // The class is thread-safe.
@@ -66,20 +66,22 @@ class BlockedClients final : public keyspace::ChangeListener {
   BlockedClients(Clock* clock, Dispatcher* dispatcher);
   ~BlockedClients() override;  // Calls Stop().
 
-  // Blocks the batch's next command and takes ownership of `batch`. If `db` is set, the command has
-  // just found nothing in it, and the caller still holds the command's stripes. Pass null if a
-  // woken command found nothing when it was applied, and now waits again.
+  // Blocks the batch's next command and takes ownership of `batch`. A non-null `db` means that the
+  // command has just found nothing in that database; the caller must still hold the stripe locks
+  // for the command's keys. Pass null if a woken command found nothing when it was applied, and
+  // must wait again.
   void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
-  // Resumes the client's batch with `end` as BlockedWait::end(). Does nothing if the client does
-  // not wait.
+  // Ends the client's wait and resumes its batch. BlockedWait::end() then returns `end`. Does
+  // nothing if the client is not waiting.
   void End(uint64_t client_id, WaitEnd end) KIWI_EXCLUDES(mu_);
   // Removes the client without resuming its batch, which the caller then owns. Returns false if the
-  // client does not wait.
+  // client is not waiting.
   bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
   // Resumes the batches for which `selects` returns true, in order of arrival. `selects` runs under
   // the lock.
   void ResumeIf(FunctionRef<bool(const Batch&)> selects) KIWI_EXCLUDES(mu_);
-  // Makes all clients check their keys again if CLIENT PAUSE has kept one from being served.
+  // Call this when CLIENT PAUSE ends. If the pause kept any client from being served, makes all
+  // clients check their keys again.
   void ResumeAfterPause() KIWI_EXCLUDES(mu_);
   // Ends all waits. Later waits end immediately.
   void Stop() KIWI_EXCLUDES(mu_);
@@ -88,7 +90,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   bool WaitsFor(std::string_view key) KIWI_EXCLUDES(mu_);
   struct KeyCounts {
     uint64_t awaited = 0;
-    uint64_t needed = 0;  // Keys whose deletion ends a wait.
+    uint64_t needed = 0;  // Keys whose deletion would unblock a client.
   };
   // Counts the keys that clients wait for.
   KeyCounts CountKeys() KIWI_EXCLUDES(mu_);
@@ -96,12 +98,13 @@ class BlockedClients final : public keyspace::ChangeListener {
   // --- for the applier, while it holds no stripe ---
   // Returns true if changes since the last TakeServable may serve a client.
   bool woken() const { return woken_.load(std::memory_order_relaxed); }
-  // Returns the batches whose commands the caller must propose, in that order, and transfers their
-  // ownership. Resumes the batches that only need to check their keys again.
+  // Returns the batches of woken clients that can be served. The caller takes ownership of them,
+  // and must propose their commands in that order. Batches that only need to check their keys again
+  // are resumed instead of returned.
   std::vector<Batch*> TakeServable() KIWI_EXCLUDES(mu_);
-  // The result of a command that TakeServable returned.
+  // The result of running a woken client's command, for a batch from TakeServable.
   enum class Outcome : uint8_t {
-    kAnswered,      // The command took an element, perhaps from another key, or replied an error.
+    kAnswered,      // The command took an element, perhaps from another key, or returned an error.
     kFoundNothing,  // The client waits again.
     kFailed,        // The key's state is unknown, so the next client must check it.
   };
@@ -110,8 +113,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   // TakeServable.
   void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
 
-  // Makes clients check their keys again if the state of their slot has changed. The caller holds
-  // all stripes.
+  // Makes clients check their keys again if the state of their slot has changed. The caller must
+  // hold every stripe's lock.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before, const keyspace::SlotStates& now)
       KIWI_EXCLUDES(mu_);
 
@@ -130,15 +133,15 @@ class BlockedClients final : public keyspace::ChangeListener {
 
   BlockedQueue& QueueOf(int db, std::string_view key, const commands::Blocking& blocking,
                         const std::string& name) KIWI_REQUIRES(mu_);
-  // Stops counting a woken batch as in flight. Returns the queue that it was taken from, which may
-  // now be idle.
+  // Stops counting a woken batch as in flight. Returns the queue that woke the batch; that queue
+  // may now be idle.
   BlockedQueue& EndTurn(Batch& batch) KIWI_REQUIRES(mu_);
   void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   Batch* Take(uint64_t client_id) KIWI_REQUIRES(mu_);
-  // Returns the batch of the queue's first client that is not being killed, or null. Killed clients
-  // ahead of it move to `killed`, and the caller must resume them. The queue must have `woken` or
-  // `in_flight` set, because it would otherwise be freed with its last client.
+  // Returns the batch of the first client in the queue, or null. Clients that are being killed are
+  // skipped and moved to `killed`, and the caller must resume them. The queue must have `woken` or
+  // `in_flight` set; otherwise removing its last client would free it.
   Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
   void Thread();
 
@@ -170,12 +173,12 @@ class BlockedClients final : public keyspace::ChangeListener {
 // timeout expires. One thread polls the replication progress while any batch waits. Each connection
 // has at most one wait. The class is thread-safe.
 
-// The nodes that must have the log up to `index` before a wait ends.
+// The condition that ends a WAIT or WAITAOF: how many nodes must have the log up to `index`.
 struct AwaitedNodes {
   raft::LogIndex index = 0;
   uint64_t replicas = 0;  // The number of other nodes.
-  bool synced = false;    // They must have synced it to disk, not just written it.
-  bool own = false;       // With `synced`, this node must have synced it too.
+  bool synced = false;  // If true, the nodes must have synced the log to disk, not just written it.
+  bool own = false;     // If true and `synced` is set, this node must have synced the log too.
 };
 
 class ReplicaWaits {
@@ -184,8 +187,8 @@ class ReplicaWaits {
   ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatcher);
   ~ReplicaWaits();  // Calls Stop().
 
-  // Returns true if enough nodes have the index. For WAIT, always returns true on a follower,
-  // because only the leader knows how much the other nodes have written.
+  // Returns true if enough nodes have the log up to awaited.index. For WAIT, always returns true on
+  // a follower, because only the leader knows how much the other nodes have written.
   bool IsOver(const AwaitedNodes& awaited) const { return Progress(*node_).IsOver(awaited); }
   // Takes ownership of `batch`, and resumes it when IsOver holds, the deadline passes or its client
   // leaves. `deadline_ns` is monotonic time, or 0 for no timeout.
@@ -220,7 +223,8 @@ class ReplicaWaits {
   raft::Node* const node_;
   Clock* const clock_;
   Dispatcher* const dispatcher_;
-  int64_t asked_ns_ = 0;  // When the polling thread last asked the other nodes.
+  // When the polling thread last asked the other nodes for their synced index.
+  int64_t asked_ns_ = 0;
 
   Mutex mu_;
   CondVar changed_;
@@ -240,10 +244,11 @@ class SlotWaits {
   // `slots` must not change after this object is destroyed. The other arguments must outlive it.
   SlotWaits(keyspace::SlotStates* slots, Clock* clock, Dispatcher* dispatcher);
 
-  // Takes ownership of `batch`, and resumes it when the slot states differ from those of its pass.
-  // If the wait ends for another reason, Pass::gave_up_on_slots() is true afterwards.
+  // Takes ownership of `batch`, and resumes it once the slot states have changed from the version
+  // that its pass saw. If the wait ends for another reason, Pass::gave_up_on_slots() is true
+  // afterwards.
   void Add(Batch& batch) KIWI_EXCLUDES(mu_);
-  // Ends the waits that have lasted too long or have lost their client. Call this several times a
+  // Ends the waits that have timed out or whose client has disconnected. Call this several times a
   // second.
   void EndOverdue() KIWI_EXCLUDES(mu_);
   // Ends all waits. Later waits end immediately.
@@ -269,10 +274,11 @@ class SlotWaits {
 
 // --- blocking commands ---
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// The class is thread-safe, but a batch may be passed in only by the thread that owns it.
 class BlockingController {
  public:
-  // How a write may wake a client. Scripts and SWAPDB can fill keys that they do not name.
+  // How a write may wake a blocked client. kByUnnamedKey is for scripts and SWAPDB, which can fill
+  // keys that are not among their arguments.
   enum class Wakes : uint8_t { kNobody, kByUnnamedKey, kByNamedKey };
 
   // The collaborators must outlive every call.
@@ -295,8 +301,8 @@ class BlockingController {
   // Handles the reply of a blocking command that was applied. Returns true if the command must wait
   // again.
   bool FinishAttempt(Batch& batch, std::string_view reply);
-  // Returns a woken client that found nothing to its old position in the queue. Transfers ownership
-  // of `batch`.
+  // Puts a woken client back at its old position in the queue, after its command has found nothing.
+  // Takes ownership of `batch`.
   void WaitAgain(Batch& batch);
   // Ends the request's wait. If the client was woken but its command did not run, its turn passes
   // to the next client.
@@ -304,9 +310,9 @@ class BlockingController {
 
   // Returns whether and how the request's pending write may wake a blocked client.
   Wakes MayWake(const Batch& batch, const Request& request) const;
-  // Returns true if the request must wait for the next pass, because it could see an element that a
-  // client woken by this pass is about to take. `wakes` is the highest result of MayWake in the
-  // pass.
+  // Returns true if the request must wait for the next pass. That is the case if an earlier write
+  // in this pass may wake a blocked client, and the request could see an element before that client
+  // takes it. `wakes` is the highest result of MayWake in the pass.
   bool MaySeeElements(const Batch& batch, const Request& request, Wakes wakes) const;
 
  private:

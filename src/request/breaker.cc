@@ -137,8 +137,8 @@ void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
 }
 
 void BreakerWatch::Sweep(int64_t now_ns) {
-  // Start with the lowest priority. If two levels fail after a stall, the lower one must open
-  // first.
+  // Start with the lowest priority level: if two levels time out after a stall, the breaker must
+  // open for the lower one first.
   for (size_t l = scheduler::kPriorityCount; l-- > 0;) {
     const auto level = static_cast<scheduler::Priority>(l);
     const int64_t timeout_ns = breaker_->timeout_ns(level);
@@ -151,7 +151,8 @@ void BreakerWatch::Sweep(int64_t now_ns) {
     const scheduler::BreakerCounts counts = std::exchange(counts_[l], {});
     if (counts.requests() > 0) breaker_->Record(level, counts, now_ns);
   }
-  breaker_->Tick(now_ns);  // A level may open when old successes leave the window.
+  // Even without new failures, a level's breaker may open as old successes leave its time window.
+  breaker_->Tick(now_ns);
 }
 
 void BreakerWatch::Fail(WatchedBatch& batch, FailureKind kind, int64_t now_ns) {

@@ -1,6 +1,6 @@
 // Connects the circuit breaker (base/scheduler/circuit_breaker.h) to the request path. Breaker is
-// shared by all threads, and a check costs one relaxed load while all levels are closed. Each net
-// loop has a BreakerWatch that reports the outcomes of its batches.
+// shared by all threads. While it is closed for every priority level, a check costs one relaxed
+// load. Each net loop has a BreakerWatch that reports the outcomes of that loop's batches.
 #pragma once
 
 #include <array>
@@ -29,13 +29,13 @@ config::Rows BreakerRows(BreakerSettings& o);
 struct BreakerStatus {
   struct Level {
     scheduler::BreakerState state = scheduler::BreakerState::kClosed;
-    uint64_t opened = 0;              // How often the level has opened.
+    uint64_t opened = 0;              // How many times this level's breaker has opened.
     uint64_t refused = 0;             // Requests answered with -TRYAGAIN.
     scheduler::BreakerCounts totals;  // Since the server started.
     scheduler::BreakerCounts window;  // Within the current window.
   };
   bool enabled = false;
-  // Monotonic, like the times of the transitions.
+  // The current monotonic time, on the same clock as the times in `transitions`.
   int64_t now_ms = 0;
   std::array<Level, scheduler::kPriorityCount> levels;   // Indexed by priority.
   std::deque<scheduler::BreakerTransition> transitions;  // Oldest first.
@@ -91,7 +91,7 @@ class Breaker {
   void StoreLimits(const BreakerSettings& settings);
   void Publish() KIWI_REQUIRES(mu_);
 
-  std::atomic<uint32_t> states_{0};  // Two bits per level.
+  std::atomic<uint32_t> states_{0};  // The BreakerState of each priority level, in two bits each.
   std::atomic<bool> enabled_{false};
   std::atomic<int64_t> leaderless_ns_{0};
   std::array<std::atomic<int64_t>, scheduler::kPriorityCount> timeout_ns_{};
@@ -118,7 +118,8 @@ struct WatchedBatch {
   WatchedBatch* newer = nullptr;
   int64_t since_ns = 0;
   scheduler::Priority level = scheduler::Priority::kNormal;
-  uint64_t probe = 0;  // The id of a half-open breaker's probe, or 0 for other batches.
+  // The probe id if a half-open breaker let this batch through as a probe; otherwise 0.
+  uint64_t probe = 0;
 
   bool watched() const { return older != nullptr; }
 };
@@ -138,8 +139,8 @@ class BreakerWatch {
   BreakerWatch(const BreakerWatch&) = delete;
   BreakerWatch& operator=(const BreakerWatch&) = delete;
 
-  // Watches the batch until End or until it times out. Its since_ns must not precede that of an
-  // earlier batch, and its address must not change meanwhile.
+  // Watches the batch until End is called or the batch times out. Batches must be added in order of
+  // since_ns, and must not move in memory while they are watched.
   void Begin(WatchedBatch& batch);
   // Counts the batch's outcome. Does nothing if the batch is not watched.
   void End(WatchedBatch& batch, BatchEnd end, int64_t now_ns);
@@ -152,7 +153,8 @@ class BreakerWatch {
   void EndProbe(WatchedBatch& batch, Breaker::ProbeResult result, int64_t now_ns);
 
   Breaker* const breaker_;
-  // The sentinels of one circular list per level. A sentinel's `newer` is the oldest batch.
+  // One circular list of watched batches per priority level. Each element here is a list's
+  // sentinel, whose `newer` points to the oldest batch.
   std::array<WatchedBatch, scheduler::kPriorityCount> levels_;
   // Counts that Sweep has not reported yet.
   std::array<scheduler::BreakerCounts, scheduler::kPriorityCount> counts_;

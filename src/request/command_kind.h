@@ -1,5 +1,5 @@
-// Classifies calls for the request path: which a net loop may run itself, which count as writes,
-// and which the circuit breaker guards.
+// Predicates that classify a command for the request path: whether a net loop may run it inline,
+// whether it counts as a write, and whether the circuit breaker applies to it.
 #pragma once
 
 #include <cstddef>
@@ -11,8 +11,8 @@
 
 namespace kiwi::request {
 
-// Returns true if Redis flags the command as a write. Scripts and SCRIPT LOAD also go through the
-// log, but a node that refuses writes still runs them.
+// Returns true if Redis flags the command as a write. Returns false for scripts and SCRIPT LOAD:
+// although they go through the log too, a node that refuses writes still runs them.
 inline bool IsDataWrite(const commands::Command& command) {
   return command.Is(commands::kWrite) && !command.Is(commands::kLogged);
 }
@@ -25,10 +25,11 @@ inline bool IsFast(const commands::Command& command, commands::Args args) {
           (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args)));
 }
 
-// Returns true if a net loop may begin the call even if it is not fast. The loop then logs a write,
-// checks whether the client must block, or runs a call on small values (NamesSmallValues), and
-// leaves the rest to a worker. As a result, nearly all writes and waits of different clients take
-// effect in order of arrival. Scripts and MIGRATE are excluded because they do more work up front.
+// Returns true if a net loop may start processing the call even if the call is not fast. The loop
+// does only the cheap part: it logs a write, checks whether the client must block, or runs the call
+// if its values are small (NamesSmallValues). Anything else moves to a worker. Starting on the loop
+// makes nearly all writes and blocking commands of different clients take effect in order of
+// arrival. Scripts and MIGRATE are excluded because they do more work up front.
 inline bool IsBegunByLoop(const commands::Command& command, commands::Args args) {
   if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
     return false;
@@ -38,15 +39,15 @@ inline bool IsBegunByLoop(const commands::Command& command, commands::Args args)
          (command.Is(commands::kReadOnly) && !command.Is(commands::kAllStripes));
 }
 
-// Returns true if the write may change nothing, and so is checked before it is logged
-// (commands::NoOp).
+// Returns true if the write could turn out to be a no-op. Such a write is checked against the
+// current data before it is logged (commands::NoOp).
 inline bool MayBeNoOp(const commands::Command& command, commands::Args args) {
   const commands::NoOp& no_op = command.spec->no_op;
   return no_op.answer != nullptr && (no_op.possible == nullptr || no_op.possible(args));
 }
 
-// Returns the element that the call will most likely look up in the hash, set or sorted set at its
-// first key, as a hint for keyspace::Prefetch. Returns an empty string if there is none.
+// Returns the hash field or (sorted) set member that the call will most likely look up in its first
+// key, as a hint for keyspace::Prefetch. Returns an empty string if there is none.
 inline std::string_view ElementHint(const commands::Command& command, commands::Args args) {
   if (args.size() < 3 || !command.Is(commands::kFast)) return {};
   if (command.spec->group == commands::Group::kHash) return args[2];
@@ -61,9 +62,9 @@ inline bool IsOnKeyspace(const commands::Command& command) {
          command.Is(commands::Special::kExec) || command.Is(commands::Special::kWatch);
 }
 
-// Returns true if the call's arguments, the values at its keys and its growth are small enough for
-// a net loop to run it. Returns false if one of the stripes is locked. Any thread that holds no
-// stripe may call this.
+// Returns true if the call is cheap enough to run on a net loop: its arguments, the values of its
+// keys and the memory that it may add are all small. Returns false if a key's stripe is locked. The
+// calling thread must not hold any stripe lock.
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
                       commands::Args args, int db, const keyspace::AccessContext& access);
 

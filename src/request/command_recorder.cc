@@ -35,9 +35,9 @@ void CallAuditor::OnFinished(const SessionState& session, const Call& call, std:
     log_->AddCall(session.login.Audited(), inner);
   }
   AuditResult result = error.empty() ? AuditResult::kOk : AuditResult::kError;
-  // Take the log index from the session's internal writes, if any. The current ClientWriteScope may
-  // be another session's, because a thread that waits for an internal write also applies the writes
-  // of other clients.
+  // If the command made internal writes, audit it with their log index. Check that the current
+  // ClientWriteScope belongs to this session: while a thread waits for an internal write, it also
+  // applies the writes of other clients.
   if (const auto* const own = ClientWriteScope::Current(); own != nullptr && own->IsFor(session)) {
     log_index = std::max(log_index, own->log_index());
     if (own->outcome_unknown()) result = AuditResult::kUnknown;
@@ -113,12 +113,12 @@ void CallAuditor::OnFailed(const Batch& batch, const Request& request, std::stri
 
 namespace {
 
-// The statistics of the most recently created CommandRecorder. They count the commands of scripts,
-// which also run without a client: on followers and during a replay.
+// The Stats of the most recently created CommandRecorder, used to count the commands that scripts
+// call. It is global because scripts also run without a client, on followers and during log replay.
 std::atomic<Stats*> g_script_stats{nullptr};
 thread_local CommandRecorder::Scope* t_script_scope = nullptr;
 
-// Returns true if the call is the request with which the batch's client has blocked.
+// Returns true if `call` is the request that blocked the batch's client.
 bool HasWaited(const Batch& batch, const Call& call) {
   return batch.wait.waited() && batch.wait.request < batch.requests.size() &&
          batch.ArgsOf(batch.requests[batch.wait.request]).data() == call.args.data();
@@ -138,15 +138,15 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
-// Returns true if the call's large arguments can no longer be shown to MONITOR. An Upload frees
-// them, unless a monitor was attached when it began.
+// Returns true if the call's large arguments have been freed, so MONITOR cannot show them. An
+// Upload frees them unless a monitor was attached when the upload began.
 bool HasLostInput(const Batch& batch, const Call& call) {
   return batch.large_args != nullptr && !batch.large_args->keeps_input &&
          batch.ArgsOf(batch.requests[batch.large_request]).data() == call.args.data();
 }
 
-// Returns the length of MULTI and of the queued commands that have keys, and sets `*slot` to their
-// slot.
+// Returns the total request size, in bytes, of MULTI and the queued commands that have keys. Sets
+// `*slot` to the hash slot of those keys.
 uint64_t QueuedBytes(const QueuedCommands& queue, int* slot) {
   constexpr std::string_view kMulti[] = {"MULTI"};
   int64_t bytes = RequestBytes(kMulti);
@@ -197,8 +197,8 @@ Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
 }
 
 Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
-  // After an elided WATCH (batch.h), end the pass instead. The request runs again in the next pass
-  // and is rejected there, so that the rejection is reported only once.
+  // If a WATCH was elided (see batch.h), end the pass instead of rejecting now. The request runs
+  // again in the next pass and is rejected there, so the rejection is reported only once.
   if (batch.session().multi.elided_watch) return Step::kEndPass;
   AuditRejected(batch, request, error);
   return AnswerRejected(batch, request, error);
@@ -212,8 +212,8 @@ void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
 }
 
 Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
-  // A rejection aborts the open transaction only if the request is running for the first time. A
-  // request that is rejected while its pass is proposed again was sent before that MULTI.
+  // Abort the open transaction only if the request is running for the first time. Otherwise its
+  // pass is being proposed again, and the request was sent before the MULTI that is now open.
   if (request.state == RequestState::kWaiting) {
     MultiState& multi = batch.session().multi;
     if (request.is_exec()) multi.End();
@@ -307,7 +307,8 @@ void CommandRecorder::Scope::BeginScript() {
 void CommandRecorder::Scope::EndScript() { t_script_scope = script_->outer; }
 
 void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
-  constexpr size_t kEntriesMax = 128;  // A script can cause any number of entries in each log.
+  // Caps the entries collected for each log, because a script can call any number of commands.
+  constexpr size_t kEntriesMax = 128;
   if (const std::string_view error = resp::ErrorOf(nested.reply); !error.empty())
     script_->last_error = error;
   if (nested.denied && script_->denials.size() < kEntriesMax)
@@ -330,8 +331,8 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   }
 }
 
-// Passes slow or large calls to on_slow_. A script's commands come first, because they end before
-// the script.
+// Passes slow or large calls to on_slow_. The commands that a script called are reported before the
+// script itself, because they finished first.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
     for (const SlowCall& slow : script_->slow_calls) {
@@ -387,7 +388,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
     const bool counted = script_ != nullptr && !script_->last_error.empty() &&
                          error.starts_with(script_->last_error);
     if (!counted) block.RecordError(error);
-    // Hide a script's error text from the span, because it may contain data.
+    // Keep a script's error text out of the tracing span, because it may contain user data.
     batch_.NoteError(script_ != nullptr ? "_OTHER" : error);
   }
 
@@ -398,7 +399,8 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   }
   ReportSize(static_cast<int64_t>(elapsed_ns));
   if (recorder_->monitored() && !HasWaited(batch_, call_) && !HasLostInput(batch_, call_)) {
-    // MONITOR shows the database after the call, which only commands without keys can change.
+    // MONITOR shows the database that is selected after the call. Only keyless commands, such as
+    // SELECT, can change it.
     const int db = command.Is(commands::kWrite | commands::kReadOnly) ? call_.db : session.db();
     recorder_->monitors_->Tell(command, call_.args, db, session.record->endpoint.address);
   }

@@ -28,7 +28,7 @@ struct Call {
   const commands::Command& command;
   commands::Args args;
   int db = 0;
-  bool tracked = false;  // CLIENT TRACKING remembers the keys that the call reads.
+  bool tracked = false;  // True if CLIENT TRACKING must remember the keys that the call reads.
 
   static Call Of(const Batch& batch, const Request& request) {
     return {*request.command, batch.ArgsOf(request), request.db, request.tracked};
@@ -39,7 +39,7 @@ struct Call {
 //
 // Passes the calls of sessions to the audit log. CommandRecorder tells it how each call has ended.
 
-// The class is thread-safe. Only the thread that owns a session's batch may pass in that session or
+// Thread-safe, but a session or batch may be passed in only by the thread that currently owns that
 // batch. Call the On... methods only if enabled() is true.
 class CallAuditor {
  public:
@@ -48,19 +48,20 @@ class CallAuditor {
 
   bool enabled() const { return log_->enabled(); }
 
-  // Records a call that has run. `error` is empty if it has succeeded, and `log_index` is 0 unless
-  // the applier has run it as a write. `nested` holds the commands that its script has called.
+  // Records a call that has run. `error` is empty if the call succeeded. `log_index` is 0 unless
+  // the applier ran the call as a write. For a script, `nested` holds the commands that it called.
   void OnFinished(const SessionState& session, const Call& call, std::string_view error,
                   uint64_t log_index, std::vector<acl::AuditCall> nested) const;
   // Appends a command that a script has called to `nested`. Once the list is long, calls with the
   // same command and result are merged.
   void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
-  // Records a call that does not run. Ignores NOPERM, which OnDenied records.
+  // Records a call that was refused instead of run. Ignores NOPERM errors, which OnDenied records.
   void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
   void OnDenied(const SessionState& session, const Call& call, const acl::Denied& denied,
                 bool in_multi) const;
-  // Records a request that the applier should have run, but whose proposal has failed with `error`.
-  // If `unknown` is set, its writes may still take effect.
+  // Records a request that never reached the applier, because its Raft proposal failed with
+  // `error`. If `unknown` is set, the outcome is unknown and the request's writes may still take
+  // effect.
   void OnFailed(const Batch& batch, const Request& request, std::string_view error,
                 bool unknown) const;
   void OnCertificateLogin(const SessionState& session, std::string_view user, bool accepted) const;
@@ -78,17 +79,18 @@ class CallAuditor {
 struct CallSize {
   int64_t elapsed_ns = 0;
   int64_t request_bytes = 0;
-  int64_t reply_bytes = 0;  // Deferred parts count by their estimate.
+  int64_t reply_bytes = 0;  // Includes the estimated size of deferred parts of the reply.
 };
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class CommandRecorder {
  public:
   class Scope;
   using OnSlow = std::function<void(const commands::Command& command, const SessionState& session,
                                     commands::Args args, const CallSize& size)>;
 
-  // The collaborators must outlive the recorder. `on_slow` gets the calls that reach a threshold.
+  // The collaborators must outlive the recorder. `on_slow` is called for each command whose
+  // duration or size reaches a command log threshold.
   CommandRecorder(Stats* stats, pubsub::Monitors* monitors, acl::AclLog* acl_log,
                   acl::AuditLog* audit, Clock* clock, OnSlow on_slow);
   ~CommandRecorder();
@@ -100,19 +102,20 @@ class CommandRecorder {
   Step Reject(Batch& batch, Request& request, std::string_view error);
   // Works like Reject, but never wraps the error, because clients act on its code, such as MOVED.
   Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
-  // Reports a missing permission. The caller then rejects the call. `sent` is the client's current
-  // request: the call's own command, or the EXEC of its transaction.
+  // Reports an ACL denial; the caller must then reject the call. `sent` is the command that the
+  // client has just sent: either the denied command itself, or the EXEC of its transaction.
   void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
                  const acl::Denied& denied, bool in_multi);
-  // Reports that the client's certificate has logged `user` in, or names no enabled user.
+  // Reports a login attempt by client certificate. If `accepted` is false, the certificate names no
+  // enabled ACL user.
   void NoteCertificateLogin(const SessionState& session, const std::string& user, bool accepted);
   // Reports a queued call that EXEC answers with `error` instead of running it.
   void NoteSkipped(const SessionState& session, const Call& call, std::string_view error);
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
   void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
 
-  // Sends MONITOR a call that does not run now, because it blocks or is rejected. A blocked call is
-  // not shown again when it finally runs.
+  // Shows a call in MONITOR although it does not run now, because it blocks or is rejected. A
+  // blocked call is not shown again when it finally runs.
   void Show(const Batch& batch, const Call& call);
   bool monitored() const { return monitors_->any(); }
 
@@ -140,7 +143,8 @@ class CommandRecorder {
 };
 
 // Reports one call to the CommandRecorder. Create a Scope before running the call, and call Finish
-// afterwards. Without Finish the call is not reported, so it may be run again.
+// afterwards. If Finish is not called, nothing is reported, so an attempt can be discarded and
+// retried without being counted twice.
 class CommandRecorder::Scope {
  public:
   // The call will append its reply to `replies`.
@@ -160,13 +164,13 @@ class CommandRecorder::Scope {
   Scope(const Scope&) = delete;
   Scope& operator=(const Scope&) = delete;
 
-  // Notes a part of the reply that is neither in `replies` nor in the batch's deferred reply.
+  // Records the size of reply data that is in neither `replies` nor the batch's deferred reply.
   void NoteUnwritten(size_t bytes) { unwritten_bytes_ = bytes; }
-  // Notes the commands that the call runs, if it is EXEC. They must outlive the scope.
+  // For an EXEC call, records the queued commands that it runs. `queue` must outlive the scope.
   void NoteQueue(const QueuedCommands* queue) { queue_ = queue; }
 
-  // Reports the call. Its duration is the time since the batch's previous call finished.
-  // `log_index` is the entry that holds the call, or 0.
+  // Reports the call. Its duration is measured from the end of the batch's previous call.
+  // `log_index` is the index of the log entry that holds the call, or 0 if it was not logged.
   void Finish(uint64_t log_index = 0);
 
  private:
@@ -177,15 +181,16 @@ class CommandRecorder::Scope {
     std::vector<std::string> args;
     CallSize size;
   };
-  // Collects the commands that a script calls. They are reported only by Finish, because the script
-  // may be run again.
+  // Collects the commands that a script calls. Reporting them is delayed until Finish, because this
+  // run of the script may be discarded and repeated.
   struct NestedCommands {
     Scope* outer = nullptr;
     std::vector<connection::PushMessage> monitor_lines;
     std::vector<acl::Denied> denials;
     std::vector<SlowCall> slow_calls;
     std::vector<acl::AuditCall> audited;
-    std::string last_error;  // Not counted again if the script returns it.
+    // The last error of a nested command. It is not counted a second time if the script returns it.
+    std::string last_error;
     uint64_t commands = 0;
   };
 

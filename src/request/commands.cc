@@ -27,7 +27,7 @@ namespace {
 
 int64_t MonotonicMs(Context& ctx) { return ctx.server->clock->MonotonicNs() / 1'000'000; }
 
-// Returns false after writing an error.
+// Parses a timeout in milliseconds. Replies with an error and returns false if it is invalid.
 bool TimeoutMsArg(Context& ctx, std::string_view text, int64_t* timeout_ms) {
   if (!ParseInt64(text, timeout_ms)) {
     ctx.reply.Error("ERR timeout is not an integer or out of range");
@@ -58,8 +58,8 @@ std::string_view IpOf(const ClientInfo& client) {
   return ip.starts_with('[') ? ip.substr(1, ip.size() - 2) : ip;
 }
 
-// Reads the filters of CLIENT LIST and CLIENT KILL. If a filter is repeated, the last one wins, but
-// ids accumulate. Methods that return bool have written the error when they return false.
+// Parses the filters of CLIENT LIST and CLIENT KILL. If a filter is repeated, the last one wins,
+// except that ids accumulate. A method that returns false has already replied with an error.
 class FilterParser {
  public:
   FilterParser(Context& ctx, bool skips_self) : ctx_(ctx), skips_self_(skips_self) {}
@@ -212,8 +212,8 @@ bool FilterParser::ParseProperty(std::string_view name, std::string_view value) 
   return Fail(kSyntaxError);
 }
 
-// Closes the matching clients and returns their number. The caller's own connection closes after
-// the reply.
+// Disconnects the matching clients and returns how many there were. If the calling client matches,
+// it is disconnected after it gets the reply.
 size_t Kill(Context& ctx, const ClientFilter& filter) {
   const uint64_t self = ctx.session->id();
   if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
@@ -258,7 +258,8 @@ bool ClientExists(Context& ctx, uint64_t id) {
   return !ctx.server->clients->List({.ids = {id}}, MonotonicMs(ctx)).empty();
 }
 
-// Returns false after writing an error. FindConflict checks the combination of the options.
+// Replies with an error and returns false if an option is invalid. Conflicts between options are
+// checked separately, by FindConflict.
 bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
   ArgParser parser(ctx.args, 3);
   while (parser.More()) {
@@ -281,8 +282,8 @@ bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
   return parser.Check(ctx);
 }
 
-// Returns an error if the options conflict with each other or with `present`, which may be null.
-// Otherwise returns "".
+// Returns an error message if the `wanted` options conflict with each other or with the client's
+// current options (`present`, which may be null). Otherwise returns "".
 std::string FindConflict(const TrackingOptions& wanted, const TrackingOptions* present) {
   constexpr std::string_view kSwitch =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
@@ -452,7 +453,7 @@ void Reply(Context& ctx) {
   const std::optional<ReplyMode> mode = FindKeyword(ctx.args[2], kModes);
   if (!mode) return ctx.reply.Error(kSyntaxError);
   ctx.session->SetReplyMode(*mode);
-  ctx.reply.Ok();  // OFF and SKIP drop this reply.
+  ctx.reply.Ok();  // With OFF or SKIP, this reply is already suppressed.
 }
 
 void Priority(Context& ctx) {
@@ -644,8 +645,8 @@ constexpr CommandSpec kClientCommands[] = {
 
 // --- WAIT and WAITAOF ---
 
-// Replies with the number of other nodes whose logs have the connection's last write. The handler
-// does not wait: BlockingController::AwaitReplicas has done that already.
+// Replies with the number of other nodes that have logged the connection's last write. This handler
+// does not block, because BlockingController::AwaitReplicas has already done the waiting.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   int64_t timeout_ms = 0;
@@ -656,7 +657,8 @@ void Wait(Context& ctx) {
       ctx.server->path->node.replicas().Acknowledged().With(ctx.session->last_write())));
 }
 
-// Like WAIT, but counts only synced logs, and reports on this node's log too.
+// Like WAIT, but counts only nodes that have synced the write to disk, and also reports whether
+// this node has.
 void WaitAof(Context& ctx) {
   int64_t own = 0;
   int64_t replicas = 0;

@@ -30,8 +30,8 @@ void Pauses::End(int64_t since_ns, int64_t now_ns) {
   }
 }
 
-// now_ and began_us_ are not updated together atomically, so the difference can be negative and is
-// clamped at 0.
+// The pause count (now_) and began_us_ are separate atomics and may briefly disagree, so clamp the
+// result at 0.
 int64_t Pauses::current_us(int64_t now_ns) const {
   const auto count = static_cast<int64_t>(now_.load(kRelaxed));
   return std::max<int64_t>(0, count * (now_ns / 1000) - began_us_.load(kRelaxed));
@@ -105,7 +105,7 @@ void LoopState::Tick(int64_t now_ms) {
 }
 
 void LoopState::ResubmitWaiting() {
-  // Sessions that a new pause affects go to the end of the queue, and wait for the next call.
+  // Bound the loop: if another CLIENT PAUSE has begun, Resubmit puts the session back on the queue.
   for (size_t n = waiting_.size(); n > 0 && !waiting_.empty(); --n) {
     waiting_.front()->Resubmit();
   }
@@ -131,16 +131,16 @@ int64_t LoopState::TakeDelayUs() {
   const uint64_t events = stats.reads + stats.tasks;
   const bool idle = events == seen_events_;
   seen_events_ = events;
-  // iteration_us is a moving average, and is stale on an idle loop. busy_us shows a long iteration
-  // immediately.
+  // Take the larger value: iteration_us is a moving average, which lags and goes stale on an idle
+  // loop, whereas busy_us reveals a long iteration immediately.
   return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
 }
 
 // --- the dispatcher ---
 
 SubmitResult Dispatcher::Submit(Batch& batch) {
-  // A batch that only continues its deferred replies is still counted in under_way_, and needs no
-  // further checks.
+  // If the batch only has deferred replies left to write, skip the admission checks. It is still
+  // counted in under_way_.
   if (batch.outcome.deferred.pending()) {
     Resume(batch);
     return {};
@@ -205,8 +205,8 @@ void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
   pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
 }
 
-// A command that has already blocked is not paused, so that it can still time out during the pause.
-// BlockingController::AwaitKeys keeps it from writing.
+// CLIENT PAUSE does not hold a command that is already blocked, so that the command can still time
+// out. BlockingController::AwaitKeys keeps such a command from writing during the pause.
 bool Dispatcher::Holds(const Batch& batch) const {
   return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&
          (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate());

@@ -38,7 +38,8 @@ struct Request;
 inline constexpr std::array<int64_t, 5> kPauseBoundsMs = {1, 10, 100, 1'000, 10'000};
 inline constexpr size_t kPauseBuckets = kPauseBoundsMs.size() + 1;
 
-// Counts the pauses of one cause across all loops. The class is thread-safe. Times are monotonic.
+// Counts the backpressure pauses that have one particular cause, across all net loops. Thread-safe.
+// All times come from the monotonic clock.
 class Pauses {
  public:
   void Begin(int64_t now_ns) {
@@ -50,7 +51,7 @@ class Pauses {
 
   uint64_t events() const { return events_.load(kRelaxed); }
   size_t now() const { return now_.load(kRelaxed); }
-  // The total duration of the ended pauses, and of the ongoing ones.
+  // The total duration of finished pauses (ended_us) and of ongoing pauses (current_us).
   int64_t ended_us() const { return ended_us_.load(kRelaxed); }
   int64_t current_us(int64_t now_ns) const;
   // The maximum and the histogram cover only pauses that have ended.
@@ -68,8 +69,8 @@ class Pauses {
   std::array<std::atomic<uint64_t>, kPauseBuckets> buckets_{};
 };
 
-// Sums the latency of batches from submission to their replies. Only one thread may call Add(ns),
-// but any thread may read.
+// Sums batch latencies, measured from submission until the replies are ready. Only one thread may
+// call Add(ns), but any thread may read.
 class LatencySum {
  public:
   void Add(int64_t ns) {
@@ -93,10 +94,10 @@ class LatencySum {
 struct Backpressure {
   Pauses full;                              // A priority level of the channel was full.
   Pauses unread;                            // A client left too many replies unread.
-  std::atomic<size_t> waiting_requests{0};  // Requests that wait because their level is full.
-  // Bytes of input buffered for clients that must read their replies first.
+  std::atomic<size_t> waiting_requests{0};  // Requests waiting for room in their priority level.
+  // Bytes of input buffered for clients that are paused until they read their replies.
   std::atomic<int64_t> read_ahead{0};
-  // Latencies of the loops that have ended. LoopState has those of running loops.
+  // Latency sums from net loops that have exited. A running loop keeps its sums in its LoopState.
   LatencySum delayed;  // Batches that waited for room in their level.
   LatencySum others;
 };
@@ -111,7 +112,7 @@ class UpcomingKeys {
  public:
   // Adds the request's first key. Returns false if args[1] is not a key or the collection is full.
   bool Add(const keyspace::Keyspace& keyspace, int db, const Request& request, commands::Args args);
-  // Adds a further element of the key that was added last.
+  // Adds another element (a field or member) to prefetch for the most recently added key.
   void AddElement(const keyspace::Keyspace& keyspace, std::string_view element);
   // Prefetches the keys whose stripes are not locked, and empties the collection.
   void Prefetch(keyspace::Keyspace& keyspace);
@@ -141,7 +142,7 @@ class LoopState {
    public:
     virtual ~Member() = default;
     virtual uint64_t id() const = 0;
-    // Tells a waiting session that the pause has ended.
+    // Called on a paused session when CLIENT PAUSE ends, so that it submits its batch again.
     virtual void Resubmit() = 0;
     // Called once a second.
     virtual void Tick(int64_t now_ms) = 0;
@@ -165,7 +166,8 @@ class LoopState {
   void CloseSession(uint64_t id, std::string_view reason);
   void Tick(int64_t now_ms);
 
-  // Appends a paused session to the queue, until ResubmitWaiting or StopWaiting removes it.
+  // Queues a session that CLIENT PAUSE has paused. It stays queued until ResubmitWaiting or
+  // StopWaiting removes it.
   WaitPosition Wait(Member* session) { return waiting_.insert(waiting_.end(), session); }
   void StopWaiting(WaitPosition position) { waiting_.erase(position); }
   void ResubmitWaiting();
@@ -182,11 +184,12 @@ class LoopState {
   const LatencySum& latency_delayed() const { return delayed_; }
   const LatencySum& latency_of_others() const { return others_; }
 
-  // Returns the mean response time since the last call, or -1 if no timed batch has finished. Only
-  // one thread may call this and TakeDelayUs, but it need not be the loop's.
+  // Returns the mean response time since the last call, or -1 if no timed batch has finished. This
+  // method and TakeDelayUs must always be called from the same thread, which need not be the
+  // loop's.
   int64_t TakeResponseUs();
-  // Returns the duration of the loop's running iteration or of its average one, whichever is
-  // longer. The average is ignored if the loop has been idle since the last call.
+  // Returns how long the loop's current iteration has been running, or its average iteration time
+  // if that is longer. The average is ignored if the loop has been idle since the last call.
   int64_t TakeDelayUs();
 
  private:
@@ -227,10 +230,12 @@ class Dispatcher {
   // `paused`, the session keeps the batch and submits it again when the pause ends
   // (Member::Resubmit).
   SubmitResult Submit(Batch& batch);
-  // Gives a batch that still waits for room back to its session. Returns false if it is too late.
+  // Withdraws a batch that is still waiting for room in the channel, and returns it to its session.
+  // Returns false if the batch is no longer waiting.
   bool Withdraw(scheduler::WaitId wait_id, scheduler::Priority priority);
-  // Queues a batch for a further pass or after a wait. If the queue of its priority is full, a fast
-  // batch is queued with Priority::kCritical instead, and a slow one waits for room.
+  // Requeues a batch that needs another pass or has finished waiting. If the queue for its priority
+  // is full, a fast batch is queued with Priority::kCritical instead, and a slow one waits for
+  // room.
   void Resume(Batch& batch);
   // Notes that a submitted batch is back in its session with all replies written.
   void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }
@@ -241,18 +246,17 @@ class Dispatcher {
   // Pauses all requests, or only writes, until Unpause or the monotonic time `until_ms`.
   void Pause(PauseMode mode, int64_t until_ms);
   void Unpause();
-  // Ends a pause that has timed out. Call this several times a second.
+  // Ends CLIENT PAUSE if its timeout has passed. Call this several times a second.
   void EndPauseInTime(int64_t now_ms);
-  // Returns true during a pause. This node then neither deletes expired keys nor evicts keys.
+  // Returns true during CLIENT PAUSE, when this node neither deletes expired keys nor evicts keys.
   bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }
   // The end and the mode of the current pause, if there is one.
   int64_t pause_until_ms() const { return pause_until_ms_; }
   PauseMode pause_mode() const { return pause_all_ ? PauseMode::kAll : PauseMode::kWrites; }
-  // Returns true if the batch's next request must wait for the end of a pause. The caller owns the
-  // batch.
+  // Returns true if CLIENT PAUSE blocks the batch's next request. The caller must own the batch.
   bool Holds(const Batch& batch) const;
 
-  // Returns true if tasks that only workers may run are queued.
+  // Returns true if any worker-only tasks are queued.
   bool workers_have_more() const { return channel_.worker_only_depth() > 0; }
 
   // With inline execution, net loops run batches of fast commands themselves.

@@ -25,10 +25,10 @@ namespace kiwi::request {
 namespace {
 
 constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
-// A record counts as hung once its CPU time exceeds the sum of three allowances: a fixed minimum, a
-// time per unit of apply_work_limit (the slowest unit takes 25 ns), and a time per byte of the
-// keyspace. The last one is needed because a command may read all data without being charged for
-// it.
+// A record counts as hung once its CPU time exceeds the sum of three allowances: a fixed minimum,
+// an allowance per work unit of apply_work_limit (the slowest unit takes 25 ns), and an allowance
+// per byte in the keyspace. The last is needed because a command can read all the data without
+// being charged work units for it.
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
@@ -168,8 +168,9 @@ identity::NodeView Engine::Describe(const raft::Member& self) const {
   return disk_->Describe(self, status, snapshots_->store()->diverged());
 }
 
-// Applies the whole log if this node is fenced. After a crash, a node does not know that its last
-// acknowledged writes are committed, and a fenced node has no leader to tell it.
+// Applies the whole log if this node is fenced. Otherwise its last acknowledged writes could stay
+// unapplied: after a crash, a node learns only from a leader that they are committed, and a fenced
+// node has no leader.
 void Engine::ApplyLogIfFenced() {
   if (disk_->identity().fenced_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
@@ -187,8 +188,8 @@ Result<std::string> Engine::ReadUsers() {
   const raft::LogIndex applied = node_->applied_index();
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
-  // A fenced node may be stuck at a record that it cannot apply. Take the user changes from the
-  // later entries too, because it may have acknowledged them.
+  // A fenced node may be stuck at a record that it cannot apply. Include the ACL user changes from
+  // its unapplied entries too, because the node may have acknowledged them.
   if (disk_->identity().fenced_by != 0)
     KIWI_RETURN_IF_ERROR(ApplyUserChanges(disk_->log(), applied + 1, users));
   return commands::EncodeUsers(users);
@@ -259,7 +260,8 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
   raft::RecordReader reader;
   while (reader.Next(&in)) {
-    // A change of ACL users is guarded only by its user, never by a version of the slot states.
+    // The guard of an ACL change checks only the client's user, never the slot state version, so
+    // any slots_version will do.
     if (reader.kind() == raft::RecordKind::kGuard &&
         !GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
       in.remove_prefix(reader.guard().length);
@@ -329,8 +331,8 @@ void Engine::AddKeyspaceStats(metrics::Report& out) {
   memory.Resettable("lazyfreed_objects", keyspace_->background_frees());
 }
 
-// In these Redis fields, the checkpoint plays the role of the RDB file, and the Raft log that of an
-// AOF that is never rewritten.
+// These are Redis's persistence fields. Kiwi reports its checkpoint as the RDB file, and its Raft
+// log as an AOF that is never rewritten.
 void Engine::AddPersistenceStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoPersistence | metrics::kPageStorage);
   if (!rows) return;
@@ -386,7 +388,7 @@ void Engine::AddStorageStats(metrics::Report& out) {
               });
   for (const auto& [folder, path] :
        {std::pair("data", disk_->path()), std::pair("log", disk_->log_path())}) {
-    // The memory backend has no folder.
+    // This fails for the memory backend, which has no folder. The disk gauges are then omitted.
     const Result<storage::DiskSpace> space = storage::DiskSpaceOf(path);
     const storage::DiskSpace bytes = space.ok() ? *space : storage::DiskSpace();
     const metrics::Rows disk = rows.With("folder", folder).If(space.ok());

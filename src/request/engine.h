@@ -48,14 +48,14 @@ class Engine {
 
   // Describes the disk and the Raft node for kiwi-ctl and the peers. Never waits for the disk.
   identity::NodeView Describe(const raft::Member& self) const;
-  // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A node
-  // that is fenced from its cluster applies its whole log first. A damaged node copies its
-  // surviving checkpoint. Blocks, and must not overlap with other uses of DataDir::staged.
+  // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A fenced
+  // node applies its whole log first; a damaged node copies whichever checkpoint has survived.
+  // Blocks, and must not run concurrently with other uses of DataDir::staged.
   Status StageOwn();
 
-  // Sets the commands that this node logs before any others if it becomes leader while the keyspace
-  // is not settled (KeyspaceOptions::settled). They must have no effect on a settled keyspace. Call
-  // it before the node starts.
+  // Sets the commands that this node logs first if it becomes leader while the keyspace is not yet
+  // settled (see KeyspaceOptions::settled). The commands must have no effect on a settled keyspace.
+  // Call this before the node starts.
   void SetFirstCommands(std::vector<std::vector<std::string>> commands) {
     first_commands_ = std::move(commands);
   }
@@ -63,22 +63,23 @@ class Engine {
   // Returns the newest ACL users that this node knows, encoded as the answer to
   // identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
-  // Rewrites the identity file and the log summary under the current key. Returns kAborted after
-  // StopScrubber.
+  // Rewrites the identity file and the log summary, encrypted with the current master key. Returns
+  // kAborted once StopScrubber has been called.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
   // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record
   // crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
-  // Start and stop the datadir::Scrubber, if the log is on disk. Stop it before the applier's
-  // collaborators are destroyed.
+  // These start and stop the datadir::Scrubber, which runs only if the log is on disk. Call
+  // StopScrubber before the applier's collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
-  // Returns true if the caller must call PersistLossMark, because the node has detected a loss of
-  // log entries or has recovered from one. Also logs advice for the operator while entries are
-  // missing and no leader is known. One thread calls this a few times a second. Never blocks.
+  // Returns true if PersistLossMark must be called, because the node has just detected lost log
+  // entries or has recovered from such a loss. While entries are missing and no leader is known,
+  // also logs advice for the operator. Call this a few times a second, from a single thread. Never
+  // blocks.
   bool CheckLossMark();
-  // Records whether this node may vote after a restart. It blocks, and calls must not overlap. A
-  // failure is logged, and CheckLossMark then returns true again.
+  // Records on disk whether this node may vote after a restart. Blocks, and calls must not overlap.
+  // On failure it logs the error, and CheckLossMark returns true again so that the caller retries.
   void PersistLossMark();
   // Leaks the keyspace on purpose before the process exits, because freeing a large one key by key
   // would take seconds.
@@ -89,13 +90,14 @@ class Engine {
   Engine(std::unique_ptr<datadir::DataDir> disk, Clock* clock);
   void CreateNode(const datadir::DataDirOptions& options, datadir::LoadedState loaded);
   void ApplyLogIfFenced();
-  // Writes the run mark if that failed at startup, and makes a failed log writable again.
+  // Makes the log writable again after a failed write. Also writes the run mark, if that could not
+  // be done at startup.
   Status ResumeLog();
   // Checks that all directories in use still exist. Any thread that may block can call this.
   Status CheckFolders() const;
 
-  // Counts the keys of all databases without waiting. A stripe that is locked contributes its
-  // previous count.
+  // Counts the keys in all databases without blocking. For a stripe that is currently locked, uses
+  // the count from an earlier call.
   uint64_t CountKeys();
   void AddKeyspaceStats(metrics::Report& out);
   void AddPersistenceStats(metrics::Report& out);
@@ -117,9 +119,9 @@ class Engine {
   std::array<std::atomic<uint64_t>, keyspace::kStripeCount> key_counts_{};  // See CountKeys.
 };
 
-// Applies the changes of ACL users in the log, from index `next` on, to `records`. This finds the
-// newest users in entries that a node has not applied, or cannot apply. Reads the disk, and returns
-// the log's errors.
+// Replays the ACL user changes in the log, starting at index `next`, onto `records`. This yields
+// the newest ACL users even if the node has not applied those entries, or cannot apply them. Reads
+// from disk, and returns any error from reading the log.
 Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
                         keyspace::Records& records);
 

@@ -28,8 +28,8 @@ inline constexpr std::string_view kFewReplicasError =
 inline constexpr std::string_view kOutOfMemoryError =
     "OOM command not allowed when used memory > 'maxmemory'.";
 
-// Client libraries retry after LOADING, which Redis sends while it starts. Only cluster clients
-// handle CLUSTERDOWN.
+// These errors use the code LOADING, which Redis sends during startup, because client libraries
+// retry after it. Only cluster clients would handle CLUSTERDOWN.
 inline constexpr std::string_view kBehindError =
     "LOADING This node lags too far behind the leader; use another node";
 inline constexpr std::string_view kNoLeaderError =

@@ -33,7 +33,8 @@ WriteResult ParseWriteReply(std::string resp) {
   return WriteReply{.resp = std::move(resp), .count = is_count ? count : 0};
 }
 
-// Calls `propose`, which must pass its argument to a new write, and returns the write's result.
+// Calls `propose` with a completion callback, which it must hand to a new InternalWrite. Then waits
+// for that write and returns its result.
 WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)> propose) {
   KIWI_DCHECK(!HoldsStripes(), "a thread that holds stripes must not wait");
   struct Outcome {
@@ -59,8 +60,8 @@ WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)>
   }
 }
 
-// Sends a change of users, functions or settings to the first shard. An empty reply means that the
-// client's ACL user has changed, so the permission is checked again before the next attempt.
+// Sends a change to ACL users, functions or settings to the first shard. An empty reply means that
+// the client's own ACL user has changed; its permissions are then rechecked before retrying.
 WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std::string>& args) {
   constexpr int kAttemptsMax = 10;
   for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
@@ -94,7 +95,8 @@ InternalWrite::InternalWrite(scheduler::Priority priority, int db, std::vector<s
 
 void InternalWrite::Propose(raft::Node& node, scheduler::Priority priority, int db,
                             const std::vector<std::string>& args, Done done) {
-  // Finish frees the write. The node always ends a proposal with Applied, Skipped or Failed.
+  // The write deletes itself in Finish. That always happens, because the node completes every
+  // proposal with Applied, Skipped or Failed.
   auto write =
       std::unique_ptr<InternalWrite>(new InternalWrite(priority, db, args, std::move(done)));
   node.Propose(write.release());

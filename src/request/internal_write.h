@@ -23,12 +23,14 @@ class Node;
 
 namespace kiwi::request {
 
-// Marks the calling thread as running a client's command, such as ACL SETUSER or MIGRATE.
-// ExecuteInternalWrite then guards each write by the client's user (raft::Guard).
+// Marks the calling thread as running a client's command, such as ACL SETUSER or MIGRATE. Within
+// this scope, ExecuteInternalWrite attaches a raft::Guard to each write, so the write is skipped if
+// the client's ACL user has changed.
 class ClientWriteScope {
  public:
-  // `recheck` is called if the user has changed. It returns an error if the command must not
-  // continue, or an empty string. `shared` may be null. All arguments must outlive the object.
+  // `recheck` is called if the client's ACL user has changed. It returns an error message to stop
+  // the command, or an empty string to let it continue. `shared` may be null. All arguments must
+  // outlive this object.
   ClientWriteScope(const commands::SessionView& session, FunctionRef<std::string()> recheck,
                    commands::SharedView* shared)
       : session_(session),
@@ -51,16 +53,16 @@ class ClientWriteScope {
   void NoteUnknownOutcome() { outcome_unknown_ = true; }
   bool outcome_unknown() const { return outcome_unknown_; }
 
-  // Returns the interface through which a sharded cluster changes users, functions and settings, or
-  // null without shards.
+  // Returns the interface for changing ACL users, functions and settings on all shards, or null if
+  // the cluster is not sharded.
   commands::SharedView* shared() const {
     return shared_ != nullptr && shared_->active() ? shared_ : nullptr;
   }
   void NoteSharedChange(std::string incomplete) { incomplete_ = std::move(incomplete); }
   bool made_shared_change() const { return incomplete_.has_value(); }
-  // Returns the error text if the last change through shared() has not reached all shards, or else
-  // an empty string. The command's handler is told that the change succeeded, so that it undoes
-  // nothing. This error then replaces its reply.
+  // Returns an error message if the last change made through shared() did not reach all shards, and
+  // otherwise an empty string. In that case the command's handler is still told that the change
+  // succeeded, so that it does not roll back, and this error then replaces the handler's reply.
   std::string incomplete() const { return incomplete_.value_or(""); }
 
  private:
@@ -99,13 +101,13 @@ class InternalWrite final : public raft::Proposal {
  public:
   using Done = std::function<void(WriteResult result)>;
 
-  // Proposes a write command of the command table, whose name is args[0]. A write that is lost in a
+  // Proposes a write command; args[0] is its name in the command table. A write that is lost in a
   // leader change fails and is not retried, because the new leader decides for itself what to
   // write, such as which keys to expire. Call Node::Kick once after a series of calls.
   static void Propose(raft::Node& node, scheduler::Priority priority, int db,
                       const std::vector<std::string>& args, Done done);
-  // Proposes a write that adds `growth` bytes and yields to other writes. Call Node::WakeLog once
-  // after a series of calls.
+  // Proposes a bulk write, which lets other writes go first. `growth` is the memory that it adds,
+  // in bytes. Call Node::WakeLog once after a series of calls.
   static void ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
                           std::vector<std::string> args, Done done);
   // Proposes a write that is skipped unless the client's ACL user still has the digest
@@ -124,7 +126,8 @@ class InternalWrite final : public raft::Proposal {
   std::optional<raft::Guard> guard() const;
   // Ends the write, which was applied in the entry at `log_index`. `reply` is in RESP2.
   void Applied(std::string reply, uint64_t log_index);
-  // Ends the write, whose guard has failed. `user_digest` is the user's current digest.
+  // Completes a write that was skipped because its guard failed. `user_digest` is the ACL user's
+  // current digest.
   void Skipped(uint64_t user_digest);
 
   // --- raft::Proposal ---
@@ -157,9 +160,9 @@ class InternalWrite final : public raft::Proposal {
   uint64_t growth_ = 0;
 };
 
-// Proposes a write and blocks until it has a result. Do not call this on a net loop. A thread that
-// holds stripe locks gets an error. In a sharded cluster, a client's change of users, functions or
-// settings goes to the first shard instead (commands/core/server_view.h).
+// Proposes a write and blocks until it has a result. Do not call this on a net loop. Returns an
+// error if the calling thread holds stripe locks. In a sharded cluster, a client's change to ACL
+// users, functions or settings is sent to the first shard instead (commands/core/server_view.h).
 WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
 // Runs ExecuteInternalWrite in database 0. Any error becomes kUnavailable, without the prefix ERR.
 Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args);

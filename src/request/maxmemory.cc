@@ -75,9 +75,9 @@ constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 1'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// Returns how far below maxmemory background eviction stops. It starts at half that distance from
-// maxmemory. Returns 0 for a limit below 1 MB, because the reservations of writes would use up most
-// of such a small headroom.
+// Returns the headroom: background eviction starts at maxmemory - headroom / 2, and stops at
+// maxmemory - headroom. Returns 0 for a limit below 1 MB, because write reservations would use up
+// most of such a small headroom.
 uint64_t Headroom(uint64_t limit) {
   return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
 }
@@ -181,7 +181,8 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   return totals;
 }
 
-// Picks stripes in proportion to their evictable keys, so that all keys have about the same chance.
+// Samples eviction candidates. Each stripe is picked with a probability proportional to its number
+// of evictable keys, so all keys have about the same chance.
 std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const KeyTotals& totals,
                                                 size_t count) {
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
@@ -284,7 +285,8 @@ bool MovesValues(const QueuedCommands::Queued& queued) {
                                queued.command->Is(commands::kAllStripes));
 }
 
-// Returns the size of the largest value that the commands name, in any database.
+// Returns the size of the largest value stored under any key of the queued commands, looking in
+// every database.
 uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
                       const keyspace::AccessContext& access) {
   uint64_t largest = 0;
@@ -312,8 +314,8 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   Growth growth = Estimate(batch, request, /*read_keys=*/false);
   if (TryReserve(batch, growth)) return std::nullopt;
 
-  // Apply the pass's earlier writes before refusing. They may change the keys, or use less than
-  // they have reserved.
+  // End the pass, so that its earlier writes are applied before this one is refused. They may
+  // change this request's keys, or use less memory than they reserved.
   if (batch.has_pending_writes()) return Step::kEndPass;
   Release(batch);
   if (growth.depends_on_keys) {
@@ -334,8 +336,8 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   return EvictOrWait(batch, request, growth);
 }
 
-// Estimates how much memory the request adds. If `read_keys` is true, the caller holds the stripes,
-// and the current values give a tighter bound that is never kUnknownGrowth.
+// Estimates how much memory the request adds. If `read_keys` is true, the caller must hold the
+// keys' stripe locks. The current values then give a tighter bound, which is never kUnknownGrowth.
 MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request& request,
                                               bool read_keys) const {
   if (request.is_exec()) return EstimateQueue(batch.session().multi.queue, read_keys);
@@ -349,9 +351,10 @@ MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request&
           .depends_on_keys = depends_on_keys};
 }
 
-// Estimates how much memory a transaction adds. The keyspace does not show the effects of its
-// earlier commands yet. So a command that copies values is assumed to copy everything that the
-// earlier ones add, plus the largest value that the transaction copies or moves.
+// Estimates how much memory a transaction adds. None of its commands has run yet, so the keyspace
+// does not show what they will write. A command that copies values is therefore assumed to copy
+// everything that the earlier commands add, plus the largest value that the transaction copies or
+// moves.
 MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
                                                    bool read_keys) const {
   const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
@@ -375,8 +378,8 @@ MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
     }
     uint64_t new_bytes = bytes;
     if (read_keys && !moves && command.spec->growth != nullptr) {
-      // Commands such as SET and SETBIT grow their key to a given size, so only the largest one on
-      // each key counts.
+      // Commands such as SET and SETBIT grow a value to a given size rather than by a given amount,
+      // so count only the largest growth for each key.
       const uint64_t now = GrowthNow(command, args, queued.db);
       uint64_t& counted = growth_of_key[{queued.db, args[1]}];
       bytes = now - std::min(now, counted);
@@ -387,23 +390,23 @@ MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
     }
     added = AddGrowth(added, new_bytes);
     total.bytes_max = AddGrowth(total.bytes_max, bytes);
-    // Only large bounds count as exact. Small ones are mostly far too high, such as that of PFADD
-    // on a sparse value.
+    // Treat only large bounds as exact. Small bounds are usually far too high, for example for
+    // PFADD on a sparse HyperLogLog.
     if (command.spec->growth != nullptr && bytes > kSmallWriteBytes)
       total.demanded_bytes = AddGrowth(total.demanded_bytes, bytes);
   }
   return total;
 }
 
-// Returns the most memory that the command can add, given its keys' current values. The caller
-// holds their stripes.
+// Returns the most memory that the command can add, given its keys' current values. The caller must
+// hold the keys' stripe locks.
 uint64_t MemoryLimiter::GrowthNow(const Command& command, Args args, int db_index) const {
   const keyspace::AccessContext access{.now_ms = node_->ReadTime().now_ms};
   const keyspace::Db db(*keyspace_, db_index, access);
   return GrowthOf(command, args, &db);
 }
 
-// Returns true if the write is refused even on an empty server.
+// Returns true if the write is so large that it would be refused even on an empty server.
 bool MemoryLimiter::NeverFits(const Growth& growth) const {
   const uint64_t limit = GrowthBytesMax();
   return std::max(RequiredBytes(growth), growth.demanded_bytes) > limit ||
@@ -444,10 +447,10 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
-// Returns true if a write that has evicted keys for itself may run although the data still exceed
-// maxmemory. That is allowed only while the data shrink, because evictions can fail and a write can
-// add more than it has evicted. So the data must stay below a ceiling, which starts just above
-// their size when maxmemory was set, and only falls.
+// Returns true if a write may run after evicting keys for itself, even though memory use still
+// exceeds maxmemory. This is allowed only while memory use is falling, because evictions can fail
+// and a write can add more than it evicted. To enforce that, memory use must stay below a ceiling.
+// The ceiling starts just above the usage at the time maxmemory was set, and never rises.
 bool MemoryLimiter::IsBelowCeiling() {
   const uint64_t limit = limit_bytes();
   const uint64_t used = keyspace_->memory_bytes();
@@ -456,7 +459,8 @@ bool MemoryLimiter::IsBelowCeiling() {
   return used <= ceiling_bytes_;
 }
 
-// Continues Reserve for a request that does not fit now, and returns Reserve's result.
+// The slow path of Reserve, for a request that does not fit right now. The result has the same
+// meaning as Reserve's.
 std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
                                                const Growth& growth) {
   Release(batch);
@@ -468,9 +472,9 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
   const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
   if (TryReserve(batch, growth, paid)) return std::nullopt;
-  // Refuse the write only if waiting cannot help. Other writes and uploads in flight may hold the
-  // memory, and their keys can be evicted once they are applied. Some may even have been applied
-  // since the call of EvictFor.
+  // Refuse the write only if waiting cannot help. The memory may be reserved by other writes or
+  // uploads in flight, whose keys become evictable once they are applied. Some of those writes may
+  // even have been applied since EvictFor was called.
   request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
                           !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
                           !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&

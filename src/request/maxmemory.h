@@ -1,10 +1,11 @@
-// Applies maxmemory to a command, a script or a transaction before it is logged. The applier never
+// Enforces maxmemory on a command, script or transaction before it is logged. The applier never
 // refuses a write for lack of memory, because all nodes and every replay must get the same result.
 //
-// Without eviction, a write reserves an upper bound of the memory that it adds. With eviction, it
-// reserves and evicts only for the bytes of its arguments, because the bound can be far too high. A
-// write may then overshoot the limit, and eviction catches up. Once the writes in flight could
-// together overshoot by as much as maxmemory, further such writes wait.
+// Without eviction, a write reserves an upper bound on the memory that it adds. With eviction, it
+// reserves (and evicts) only as many bytes as its arguments take, because the upper bound can be
+// far too high. Such a write may overshoot the limit, and eviction catches up afterwards. Once the
+// possible overshoot of all writes in flight reaches the size of maxmemory itself, further writes
+// that could overshoot must wait.
 #pragma once
 
 #include <algorithm>
@@ -69,8 +70,8 @@ class MemoryBudget {
   const keyspace::Keyspace* const keyspace_;
   std::atomic<uint64_t> taken_{0};
   std::atomic<uint64_t> freeing_{0};
-  // Half of the memory that Measure found free, minus the bytes taken since. Valid only for the
-  // limit in spare_limit_.
+  // A conservative estimate of free memory: half of what Measure found free, minus the bytes taken
+  // since. Valid only while maxmemory equals spare_limit_.
   std::atomic<int64_t> spare_{0};
   std::atomic<uint64_t> spare_limit_{0};
 };
@@ -83,14 +84,14 @@ class MemoryBudget {
 // their removal, so all nodes remove the same keys. A key that changes between the choice and the
 // removal is kept.
 
-// The class is thread-safe. Eviction may block on stripe locks, so the caller must hold none. The
-// victims' bytes count as free as soon as their removal is proposed.
+// Thread-safe. Eviction may block on stripe locks, so the caller must not hold any. An evicted
+// key's memory counts as free as soon as its removal is proposed.
 class Evictor {
  public:
   using OnReply = InternalWrite::Done;
   struct Outcome {
     uint64_t bytes = 0;
-    bool exhausted = false;  // Memory is missing, but no further key can be evicted.
+    bool exhausted = false;  // More memory is needed, but no evictable key is left.
   };
 
   // The arguments must outlive the evictor.
@@ -98,16 +99,17 @@ class Evictor {
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
-  // These return true if memory use is above maxmemory, or close to it, respectively. Both return
-  // false unless the evictor is enabled.
+  // OverLimit returns true if memory use is above maxmemory, and NearLimit if it is close to
+  // maxmemory. Both return false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Evicts keys to free memory for a write that adds `bytes`. If the data are far above the limit,
-  // it frees little more than `bytes`, and leaves the excess to EvictAhead.
+  // Evicts keys to make room for a write that adds `bytes`. If memory use is far above the limit,
+  // frees only a little more than `bytes`, and leaves the rest of the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
-  // Evicts for about a millisecond, towards a target slightly below maxmemory. `expired_bytes` are
-  // already being freed by expiry. `on_reply` gets the result of each record, on the thread that
-  // applies or fails it. Returns true if more must be evicted. Call Node::Kick afterwards.
+  // Evicts keys for about a millisecond, aiming for slightly below maxmemory. `expired_bytes` is
+  // the memory that key expiry is already freeing. `on_reply` is called with the result of each
+  // eviction record, on the thread that applies or fails the record. Returns true if more must be
+  // evicted. Call Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
 
  private:
@@ -141,13 +143,14 @@ class Evictor {
   Random random_ KIWI_GUARDED_BY(mu_);
   std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the last sample.
   Mutex chosen_mu_;
-  // Hashes of the keys whose eviction is in flight, so that no bytes count as free twice.
+  // Hashes of the keys whose eviction is in flight. A key is not chosen again while it is listed
+  // here, so its memory is not counted as free twice.
   std::unordered_set<uint64_t> chosen_ KIWI_GUARDED_BY(chosen_mu_);
 };
 
 // --- reservations of requests ---
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class MemoryLimiter {
  public:
   // The collaborators must outlive every call. `near_limit` is called often while eviction is on
@@ -164,13 +167,13 @@ class MemoryLimiter {
   // the request must run again later, for example after an eviction. Otherwise
   // `request.out_of_memory` says whether the reservation has failed.
   std::optional<Step> Reserve(Batch& batch, Request& request);
-  // Reserves the bytes that a script is expected to add beyond its arguments. `bytes` may be
-  // kUnknownGrowth. The script runs even if the reservation fails, but later writes of its pipeline
-  // then wait for it.
+  // Reserves the memory that a script is expected to add beyond its arguments. `bytes` may be
+  // kUnknownGrowth. If the reservation fails, the script still runs, but later writes in the same
+  // pipeline wait until it has been applied.
   void Expect(Batch& batch, uint64_t bytes);
   // Releases the reservations of a pass that was applied or has failed.
   void Release(Batch& batch);
-  // Returns true if the data and the reservations exceed the limit.
+  // Returns true if memory in use plus reserved memory exceeds maxmemory.
   bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
 
   // Returns maxmemory, which is 0 if there is no limit.
@@ -184,7 +187,7 @@ class MemoryLimiter {
   struct Growth {
     uint64_t input_bytes = 0;  // The total length of the arguments.
     uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
-    // The part of the bound that is nearly exact, because the arguments state the value's size.
+    // The part of bytes_max that is nearly exact, because the arguments state the value's size.
     uint64_t demanded_bytes = 0;
     bool depends_on_keys = false;
   };
@@ -196,8 +199,8 @@ class MemoryLimiter {
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
-  // Returns false if the growth does not fit. Set `paid` if keys were just evicted for this write;
-  // that skips the maxmemory check.
+  // Reserves memory for `growth`, or returns false if it does not fit. Set `paid` if keys were just
+  // evicted for this write, to skip the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   bool IsBelowCeiling();
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);

@@ -28,7 +28,8 @@ constexpr size_t kReceiptReplyBytesMax = 64 << 10;
 
 // --- keys and memory ---
 
-// Appends the receipt's position, and the keys of `inner`, which is the tail of `args`.
+// Appends the argument positions of the receipt key and of the inner call's keys. The arguments of
+// `inner` are the tail of `args`.
 void AddOnceKeys(Args args, const std::optional<InnerCall>& inner, std::vector<int>* positions) {
   positions->push_back(1);
   if (!inner) return;
@@ -76,8 +77,8 @@ std::string_view OnceClusterModeError(Args args) {
 
 // --- apply ---
 
-// Answers a retry with the reply stored in its receipt. Validates everything, because clients can
-// write to that key.
+// Answers a retry with the reply stored in its receipt. The receipt is fully validated, because
+// clients can overwrite its key.
 void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const LoggedOnce& logged) {
   constexpr std::string_view kNoReceipt = "ERR the receipt key of ONCE holds no valid receipt";
   if (!IsReceipt(object)) return ctx.reply.Error(kNoReceipt);
@@ -107,7 +108,8 @@ void CallNested(Context& ctx, const InnerCall& call, resp::ReplyWriter& reply) {
               reply);
 }
 
-// An ordinary SET stores the receipt, so listeners and Redis replicas need not know ONCE.
+// Stores the receipt with an ordinary SET, so that listeners and Redis replicas do not need to
+// understand ONCE.
 void StoreReceipt(Context& ctx, std::string_view fingerprint, std::string_view reply) {
   std::string receipt(kReceiptMagic);
   receipt.append(fingerprint);
@@ -149,7 +151,8 @@ constexpr KeySpec kOnceKeys[] = {
 };
 
 constexpr CommandSpec kOnceCommands[] = {
-    // ONCE lacks kDenyOom, because a retry must find its receipt on a full server.
+    // ONCE is not flagged kDenyOom, because a retry must find its receipt even if the server is out
+    // of memory.
     Spec("once", nullptr, -4, kWrite | kNoScript | kNoMulti | kMovableKeys,
          {.keys = {1, 1, 1}, .key_specs = kOnceKeys, .find_keys = FindOnceKeys},
          {"receipt-key seconds command [arg...]", "7.0.0", "That of the inner command",

@@ -1,6 +1,6 @@
-// ONCE makes a write safe to retry: it runs the write unless a receipt shows that it has run
-// already. A receipt is a string key with a time to live that holds a fingerprint of the request
-// and its reply (docs/decisions/045-once.md, docs/formats.md).
+// ONCE makes a write safe to retry: it runs the write unless a receipt shows that it has already
+// run. A receipt is a string key with a TTL, which stores a fingerprint of the request along with
+// the reply (docs/decisions/045-once.md, docs/formats.md).
 #pragma once
 
 #include <cstddef>
@@ -20,10 +20,10 @@ inline constexpr size_t kLoggedOnceArgs = 6;
 struct LoggedOnce {
   int resp_version = 2;
   std::string_view fingerprint;
-  // If not empty, the record only looks for the receipt, and fails with this error if there is
-  // none.
+  // If not empty, the inner call is not run. The record only looks up the receipt, and fails with
+  // this error if there is none.
   std::string_view refusal;
-  Args inner;  // The logged form of the inner call. Empty with a refusal.
+  Args inner;  // The logged form of the inner call. Empty if `refusal` is set.
 };
 
 // Hashes the inner call `args`, in the form in which the client sent it.
@@ -36,7 +36,8 @@ std::vector<std::string_view> LoggedOnceArgs(Args args, const LoggedOnce& logged
 // parameters.
 std::vector<std::string_view> RefusedOnceArgs(Args logged, std::string_view refusal);
 
-// Returns true if the object is a receipt, which must not be evicted. The caller holds its stripe.
+// Returns true if the object is a ONCE receipt, which must not be evicted. The caller must hold the
+// object's stripe lock.
 bool IsReceipt(const keyspace::Object& object);
 
 }  // namespace kiwi::commands

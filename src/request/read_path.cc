@@ -27,8 +27,9 @@ using resp::ReplyWriter;
 
 namespace {
 
-// A large reply is normally written without locks, and starts over if a write interferes. After
-// this many attempts, the read holds its stripes until the reply is complete.
+// A large reply is normally written after the locks are released, and the read starts over if a
+// write interferes. After this many attempts, the read keeps its stripe locks until the reply is
+// complete.
 constexpr int kDeferredAttemptsMax = 2;
 
 thread_local Random t_random{EntropySeed()};
@@ -46,18 +47,18 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // To see the pending writes, the request must run in the applier or in the next pass. Only
-    // short requests may delay the applier. A read of several keys never counts as short, because
-    // their values may grow until it runs.
+    // To see the pending writes, the request must run either in the applier or in the next pass.
+    // Only short requests may run in the applier, because they delay it. A multi-key read never
+    // counts as short, because its values may grow before it runs.
     const bool reads_one_key = command.Is(commands::kReadOnly) &&
                                !command.Is(commands::kBlocking) &&
                                (command.spec->keys.last == 1 || call.args.size() == 2) &&
                                command.spec->find_keys == nullptr;
     if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
       return Step::kEndPass;
-    // The pending requests still use the connection's user, protocol and subscriptions, so AUTH,
-    // RESET and other commands that change these wait for the next pass. All such commands have the
-    // flag kNoScript.
+    // AUTH, RESET and similar commands must wait for the next pass, because the pending requests
+    // still depend on the connection's user, protocol and subscriptions. All commands that change
+    // this state have the flag kNoScript.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
     if (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish)) {
       if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;
@@ -81,7 +82,8 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
   const MayBlock may_block = ThreadMayBlock();
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
-  // A read of named keys cannot fail once it has found them, so its reply may be sent in portions.
+  // The reply to a read of specific keys may be sent in portions, because such a read cannot fail
+  // once it has found them. A read of the whole keyspace must write its reply in one piece.
   const size_t bytes_max =
       call.command.Is(commands::kAllStripes) ? std::string::npos : kPassReplyBytesMax;
   CommandRecorder::Scope scope(recorder_, batch, call, replies);
@@ -122,8 +124,8 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     return std::nullopt;
   }
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
-  // If ACL users have changed since admission, log the write anyway, so that its raft::Guard checks
-  // the user.
+  // If any ACL user has changed since admission, log the write even if it is a no-op, so that its
+  // raft::Guard rechecks the client's user.
   if (!batch.session().login.is_current()) return std::nullopt;
   if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
 
@@ -202,7 +204,8 @@ size_t ReadPath::Prefetch(const Batch& batch, size_t first) {
         !(request.command->Is(commands::kReadOnly) || MayBeNoOp(*request.command, args))) {
       break;
     }
-    // Many pipelines work on the elements of one key.
+    // Pipelines often access several elements of one key. If the key repeats, prefetch just the
+    // element.
     if (end > first && args.size() > 1 && args[1] == previous_key) {
       const std::string_view element = ElementHint(*request.command, args);
       if (!element.empty()) keys.AddElement(*keyspace_, element);
@@ -241,8 +244,8 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                .deferred = deferred,
                .script = script},
               reply);
-  // Changing an ACL user closes its subscribers, but misses a client that was admitted and had not
-  // subscribed yet. So check the permission again after subscribing.
+  // Check the permission again after subscribing. An ACL change disconnects subscribers that lose
+  // access, but it misses a client that had passed admission and not yet subscribed.
   if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
       !session.login.unrestricted() &&
       (!session.login.Refresh() ||
@@ -277,9 +280,9 @@ AccessContext ReadPath::Now(keyspace::DueKeys* due) const {
           .due = due};
 }
 
-// A key that expired after the last log entry must be deleted before a client sees it gone, or it
-// could come back after a failover. Keys that expired during a CLIENT PAUSE are deleted by the next
-// read after it, as in Redis.
+// If a key expired after the last log entry, its deletion must be logged before a client sees it as
+// missing. Otherwise the key could reappear after a failover. Keys that expired during CLIENT PAUSE
+// are deleted by the first read after the pause, as in Redis.
 bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
                                const keyspace::DueKeys& due) const {
   return MayExpire(batch, request, due) &&
@@ -305,8 +308,8 @@ bool ReadPath::MayExpire(const Batch& batch, const Request& request,
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
   request.expiry_proposed = true;
   if (dispatcher_->paused()) {
-    // CLIENT PAUSE forbids deleting the keys. Log an entry that only advances the clock, which
-    // hides them.
+    // Keys must not be deleted during CLIENT PAUSE. Instead, log an entry that only advances the
+    // replicated clock, which is enough to hide the expired keys.
     expired_left_.store(true, std::memory_order_relaxed);
     return batch.AwaitBarrier();
   }
@@ -375,8 +378,8 @@ std::string KeyspaceAccess::Write(int db, std::span<const std::string_view> args
 }
 
 Status KeyspaceAccess::CatchUp() {
-  // Inside a transaction the thread cannot wait, and need not: EXEC was already admitted as a read
-  // or a write.
+  // Inside a transaction the thread must not block. It does not need to, because EXEC has already
+  // been admitted as a read or a write.
   if (ThreadMayBlock() == MayBlock::kNo) return {};
   if (node_.ReadAllowed() || ReadBarrier().Pass(node_)) return {};
   return {StatusCode::kBusy,

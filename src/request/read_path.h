@@ -19,7 +19,7 @@
 
 namespace kiwi::request {
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class ReadPath {
  public:
   // The key hits and misses of one call. They are reported only if its reply is kept.
@@ -38,20 +38,21 @@ class ReadPath {
         events_(events),
         recorder_(recorder) {}
 
-  // Runs an admitted request, or attaches it to the log position of the pass's pending writes.
+  // Runs an admitted request. If the pass has pending writes, the request may instead be left to
+  // the applier, which runs it right after those writes.
   Step Execute(Batch& batch, Request& request);
   // Returns false if a pending write of the pass may create a large value, or change scripts or
   // functions.
   bool WritesStaySmall(Batch& batch) const;
-  // Answers a write that changes nothing, such as SADD of an existing member, without the log.
-  // Returns nullopt if the write must be logged.
+  // Answers a no-op write, such as SADD of an existing member, without logging it. Returns nullopt
+  // if the write must be logged.
   std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
   // Prefetches the keys of the requests from `first` on. Returns the index of the request at which
   // to call this again.
   size_t Prefetch(const Batch& batch, size_t first);
 
-  // Runs and reports a call whose stripes are held. Large parts of the reply go to `deferred`,
-  // unless it is null.
+  // Runs and reports a call. The caller must hold the call's stripe locks. Large parts of the reply
+  // go to `deferred`, unless it is null.
   void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
            commands::DeferredReply* deferred, resp::ReplyWriter& reply);
   // Attempt and Report are the two halves of Run. A caller that may discard the reply calls Attempt
@@ -64,9 +65,9 @@ class ReadPath {
   // be repeated.
   bool WriteDeferred(commands::DeferredReply& deferred, std::string* replies, size_t bytes_max);
 
-  // Returns the context of a read that happens now. The caller holds the stripes, so that the time
-  // is not older than the data. `due` collects the expired keys that the read meets, and may be
-  // null.
+  // Returns the access context for a read at the current time. The caller must already hold the
+  // stripe locks, so that the timestamp is not older than the data. `due`, which may be null,
+  // collects the expired keys that the read encounters.
   keyspace::AccessContext Now(keyspace::DueKeys* due) const;
   keyspace::DueKeys NewDueKeys() const { return keyspace::DueKeys(&node_->running_clock()); }
   // Sets the replicated time that reads record as a key's last access. The cron calls this several
@@ -75,8 +76,9 @@ class ReadPath {
     access_s_.store(static_cast<uint32_t>(second), std::memory_order_relaxed);
   }
 
-  // Returns true if the slot states have changed since the pass began. The next pass must then
-  // admit the request again. The result stays valid while the caller holds a stripe.
+  // Returns true if the hash slot states have changed since the pass began. The request must then
+  // be admitted again in the next pass. The result stays valid while the caller holds any stripe
+  // lock.
   bool SlotsChanged(const Batch& batch) const {
     return keyspace_->slots().version() != batch.pass.slots_version;
   }
@@ -89,8 +91,8 @@ class ReadPath {
   // Ends the pass with records that delete the expired keys in `due`. The request runs again in the
   // next pass.
   Step ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due);
-  // Notes that all keys that expired during a CLIENT PAUSE are deleted, so reads can stop deleting
-  // them.
+  // Call this once all keys that expired during CLIENT PAUSE have been deleted, so that reads no
+  // longer have to delete them.
   void NoneExpiredLeft() { expired_left_.store(false, std::memory_order_relaxed); }
 
  private:

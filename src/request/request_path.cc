@@ -127,7 +127,7 @@ void AddBreakerStats(const BreakerStatus& status, const metrics::Rows& rows) {
     AddBreakerLevelStats(status.levels[static_cast<size_t>(priority)],
                          rows.With("priority", name, "breaker_" + name));
   }
-  // The newest transition gets the number 0.
+  // List the transitions newest first, numbered from 0.
   constexpr size_t kTransitionsShown = 12;
   for (size_t i = 0; i < std::min(kTransitionsShown, status.transitions.size()); ++i) {
     const auto& transition = status.transitions[status.transitions.size() - 1 - i];

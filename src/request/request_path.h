@@ -19,8 +19,8 @@ namespace kiwi::request {
 
 // All members are thread-safe.
 struct RequestPath {
-  // The pointers must outlive every call. Only `keyspace`, `node` and `users` must be constructed
-  // before the path is.
+  // All pointed-to objects must outlive every call. Only `keyspace`, `node` and `users` must
+  // already be constructed when the RequestPath is created.
   struct Dependencies {
     keyspace::Keyspace* keyspace;
     raft::Node* node;

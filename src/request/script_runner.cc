@@ -34,7 +34,8 @@ uint64_t ExtraBytes(const ScriptTarget& target) {
              : target.program->habits.extra_bytes.load(std::memory_order_relaxed);
 }
 
-// Returns true for a function, or a script with a shebang line, that lacks the flag no-writes.
+// Returns true if the target declares flags and no-writes is not among them. Only functions and
+// scripts with a shebang line declare flags.
 bool DeclaresWrites(const ScriptTarget& target) {
   return target.program != nullptr && (target.flags & (lua::kUndeclared | lua::kNoWrites)) == 0;
 }
@@ -68,7 +69,8 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
 
   if (batch.has_pending_writes()) return Step::kEndPass;
   if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
-  // With eviction on, do not fail here: keys are evicted later, if the script turns out to write.
+  // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
+  // turns out to write.
   request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
   if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
@@ -100,7 +102,7 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
   ReadPath::Lookups lookups;
   reads_->Attempt(batch.session(), call, access, &lookups, nullptr, reply, &run);
   if (run.end != ScriptRun::End::kAnswered) {
-    // Another client has replaced the function since the call was attached.
+    // Another client replaced the function with one that writes while this call was waiting to run.
     reply.buffer().resize(begin);
     reply.Error("TRYAGAIN The function has just been replaced by one that writes");
   }
@@ -165,8 +167,8 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       resp::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
-    // Check for moved slots only after the run: a script without keys holds no stripe, so they may
-    // change meanwhile.
+    // Check for moved hash slots only after the script has run. A script without keys holds no
+    // stripe lock, so slots can move while it runs.
     if (reads_->SlotsChanged(batch)) {
       replies.resize(begin);
       return Step::kEndPass;
@@ -227,7 +229,8 @@ std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, A
   return Prepare(batch, request, args, target);
 }
 
-// Sets `request.logged_args` to the logged form of `args`, unless it returns a step.
+// Sets `request.logged_args` to the logged form of `args` and returns nullopt. Returns a step
+// instead if the request must wait or has been rejected.
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
                                           const ScriptTarget& target) {
   if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
@@ -266,7 +269,8 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     }
     if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
     if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
-    // A script that ran out of memory after another write would leave the transaction half done.
+    // Reject the whole transaction now. If this script ran out of memory after an earlier write,
+    // the transaction would be left half done.
     if (exec.out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
       return recorder_->Reject(batch, exec, kOutOfMemoryError);
     }

@@ -19,7 +19,7 @@ namespace kiwi::request {
 
 class Admission;
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class ScriptRunner {
  public:
   // The collaborators must outlive every call.
@@ -34,19 +34,21 @@ class ScriptRunner {
 
   // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
   Step Execute(Batch& batch, Request& request);
-  // Runs and reports a script that cannot write and so is not logged. Used inside a transaction,
-  // and by the applier for a script that follows a write of its pass. The caller holds all stripes.
+  // Runs and reports a read-only script, which is not logged. Used inside a transaction, and by the
+  // applier for a script that follows a write in the same pass. The caller must hold every stripe's
+  // lock.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
                   const keyspace::AccessContext& access, resp::ReplyWriter& reply);
-  // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
-  // nullopt otherwise.
+  // Rejects a script call inside MULTI if the script declares that it writes and this node is
+  // refusing writes. Otherwise returns nullopt.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. The caller
   // must first reserve the transaction's memory. Returns a step if EXEC must wait or has been
   // rejected.
   std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
-  // Sets `request.logged_args` to the logged form of the script call `args` that the request wraps,
-  // after its memory was reserved. Returns a step if the request must wait or has been rejected.
+  // For a request that wraps the script call `args`, sets `request.logged_args` to the logged form
+  // of that call. The caller must first reserve the request's memory. Returns a step if the request
+  // must wait or has been rejected.
   std::optional<Step> PrepareInner(Batch& batch, Request& request, commands::Args args);
   // Returns false if the command or the flags of its script forbid writing.
   bool MayWrite(const commands::Command& command, commands::Args args) const;

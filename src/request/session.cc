@@ -82,7 +82,8 @@ void Session::OnDrained(net::Connection&) {
   over_soft_since_ms_ = 0;
   if (in_flight_ || moving_) return;
   Pump(SystemClock().MonotonicNs());
-  home_->loop().Wake();  // The loop has already run its batches for this iteration.
+  // The loop has already run its batches for this iteration, so wake it to run any new one.
+  home_->loop().Wake();
 }
 
 void Session::OnEndOfInput(net::Connection&) {
@@ -115,8 +116,8 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   DeleteIfDone();
 }
 
-// Deletes a closed session once its batch is back. A worker must first drop any deferred replies,
-// because that takes locks.
+// Deletes a closed session once its batch has returned. If the batch still has deferred replies, a
+// worker must discard them first, because discarding them takes locks.
 void Session::DeleteIfDone() {
   if (!state_.closed() || in_flight_) return;
   if (batch_.outcome.deferred.pending() && !path_.dispatcher.draining()) {
@@ -127,8 +128,8 @@ void Session::DeleteIfDone() {
     return;
   }
   if (batch_.outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
-  // If the connection was closed because its user was revoked, Refresh writes that to the audit
-  // log.
+  // Refresh the login one last time: if the connection was closed because its ACL user was revoked,
+  // Refresh records that in the audit log.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
   // If the client was woken from a blocking command, pass its turn to the next waiting client.
   path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
@@ -182,11 +183,13 @@ bool Session::ParseInput() {
   const std::string_view input = connection_->input().data();
   if (input.empty()) return false;
   const int64_t bulk_max = path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
-  (void)state_.login.Refresh();  // The batch runner refuses a deleted user.
+  // The result can be ignored: if the ACL user was deleted, the batch runner refuses the requests.
+  (void)state_.login.Refresh();
   const bool authenticated = state_.authenticated();
   const resp::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
                                      .authenticated = authenticated};
-  // Before AUTH each request is executed on its own, since it may lift the limits for the next.
+  // Until the client has authenticated, parse one request per batch, because an AUTH lifts the
+  // parser limits for the requests after it.
   const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
   Requests& requests = batch_.requests;
   std::vector<std::string_view>& parsed = requests.parsed_args();
@@ -215,7 +218,7 @@ bool Session::ParseInput() {
     }
     if (command != nullptr && command->Is(commands::kInternal)) command = nullptr;
     const Priority priority = state_.PriorityOf(command);
-    // All requests of a batch have the same priority.
+    // All requests in a batch must have the same priority, so leave this one for the next batch.
     if (!requests.empty() && priority != requests.priority()) {
       parsed.resize(first);
       used -= consumed;
@@ -236,7 +239,8 @@ bool Session::ParseInput() {
   return !requests.empty();
 }
 
-// As in Redis, none of the requests that were read together with the HTTP request is run.
+// Closes a connection that has sent an HTTP request. As in Redis, commands that arrived in the same
+// read are not run.
 void Session::CloseHttpClient() {
   static LogLimiter limiter(60'000);
   if (limiter.Due()) {
@@ -253,7 +257,7 @@ void Session::CloseHttpClient() {
 
 void Session::BeginPass(int64_t now_ns) {
   batch_.delayed = false;
-  // A pass with deferred replies only sends them.
+  // If the batch has deferred replies pending, this pass only sends them and executes nothing.
   const bool executes = batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
   batch_.submission = {
       .since_ns = now_ns,
@@ -329,9 +333,9 @@ void Session::RunOnLoop() {
     outcome.replies.clear();
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
-  // Send push messages only after the whole batch, not after each pass. A pass may only have
-  // prepared the next request, for example by deleting expired keys, and that request's reply must
-  // precede the resulting messages.
+  // Send push messages only after the whole batch, not after each pass. A pass may have done only
+  // preparatory work for the next request, such as deleting expired keys, and the push messages
+  // caused by that work must come after the request's reply.
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   tracer_.AfterPass(answered);
@@ -369,8 +373,9 @@ void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
   connection.MoveTo(target, [this](net::Connection&) { Arrive(); });
 }
 
-// Withdraws a blocked client so that it can move. Its command runs again on the new loop and keeps
-// its position in the queue. Returns false if the client is not blocked on a key.
+// Unblocks the client so that its session can move to another loop. The blocking command runs again
+// on the new loop, and keeps its position among the waiting clients. Returns false if the client is
+// not blocked on a key.
 bool Session::StopBlocking() {
   if (!path_.blocked.Withdraw(id())) return false;
   path_.dispatcher.OnBatchBack();
@@ -422,8 +427,8 @@ constexpr size_t kCopiedMax = 16 << 10;
 
 }  // namespace
 
-// Sends the queued push messages. They wait for the replies of a running batch, but not for a
-// blocked or paused one.
+// Sends the queued push messages. If a batch is running, they are held back until its replies have
+// been sent. A blocked or paused batch does not hold them back.
 void Session::OnPushes() {
   if (connection_ == nullptr || moving_) return;
   const bool executes = in_flight_ && !paused_ && !record_->Has(connection::ClientRecord::kBlocked);
@@ -436,8 +441,9 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
-  // An alert from the queue means that subscriptions were revoked. End them only while no batch is
-  // in flight, because the thread that runs the batch owns them.
+  // An alert from the push queue means that subscriptions were revoked. Unsubscribe only while no
+  // batch is in flight, because the subscriptions otherwise belong to the thread that runs the
+  // batch.
   if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
     std::string notices;
     resp::ReplyWriter writer(&notices, resp3 ? 3 : 2);
@@ -447,13 +453,15 @@ void Session::SendPushes(int64_t now_ms) {
   }
   std::vector<connection::PushMessage> messages;
   if (!queue->Take(&messages)) return CloseOver(ClientLimit::kOutputBuffer);
-  // Drop the messages of a RESP2 client that is no longer subscribed, because it would mistake them
-  // for replies. This happens after a transaction that ended all subscriptions.
+  // Drop the messages for a RESP2 client that is no longer subscribed, because it would mistake
+  // them for replies. Such messages can be left over after a transaction has ended all
+  // subscriptions.
   const bool unexpected = !resp3 && !record_->subscribed() &&
                           !record_->Has(connection::ClientRecord::kMonitor) &&
                           !record_->Has(connection::ClientRecord::kReplica);
   if (messages.empty() || unexpected) return;
-  // A client that is being closed may have lost the right to these messages.
+  // Send nothing to a client that is being closed, because it may have lost permission to see these
+  // messages.
   if (record_->Has(connection::ClientRecord::kCloseSoon)) return;
   size_t sent = 0;
   for (const connection::PushMessage& message : messages) {
@@ -505,8 +513,8 @@ void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& r
 
 }  // namespace
 
-// Unauthenticated clients have a low limit, as in Redis. Call this only while the batch is idle or
-// paused.
+// Returns the limit on buffered input, which is lower for unauthenticated clients, as in Redis.
+// Call this only while the batch is idle or paused.
 size_t Session::InputLimit() const {
   const size_t limit = services_.settings->query_buffer_limit();
   return state_.authenticated() ? limit : std::min(limit, kUnauthenticatedInputMax);
@@ -522,10 +530,10 @@ bool Session::OverInputLimit() {
   return true;
 }
 
-// Suspends execution while too many replies are unread. Some clients write all their requests
-// before they read the first reply, so the session keeps buffering input and executes it once they
-// read. A single such client may buffer up to its input limit, but many of them share a smaller
-// budget.
+// Suspends execution while the client has too many unread replies. Some clients write all their
+// requests before they read the first reply, so the session keeps buffering input, and executes it
+// once the client starts reading. One such client may buffer up to its input limit, but if there
+// are many, they share a smaller budget.
 void Session::AwaitReader(int64_t now_ns) {
   if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
   NoteReadAhead(connection_->input().size());
@@ -557,8 +565,9 @@ void Session::WatchBlocked() {
       (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
     return CloseOver(ClientLimit::kQueryBuffer);
   }
-  UpdateInputSizes(connection_->input(), *record_);  // maxmemory-clients must see it grow.
-  // Most clients send nothing while they wait, and need no buffer.
+  // Report the growing input buffer, so that it counts toward maxmemory-clients.
+  UpdateInputSizes(connection_->input(), *record_);
+  // Request a read-ahead buffer only if input has arrived. Most clients send nothing while blocked.
   if (connection_->input().size() > 0) connection_->SetReadHint(net::Connection::kReadAhead);
   connection_->ResumeReading();
 }
@@ -594,8 +603,9 @@ size_t Session::UnsentBytes() const {
   return connection_->unsent_bytes() + (in_flight_ ? 0 : batch_.outcome.deferred.bytes());
 }
 
-// Monitors are normal clients, as in Redis. But they receive output without asking for it, so they
-// get the pubsub limit if normal clients have none.
+// Returns the output buffer limit for the client's class. As in Redis, a monitor counts as a normal
+// client. But a monitor receives output without asking for it, so it gets the pubsub limit if
+// normal clients have no limit.
 connection::OutputLimit Session::OutputLimitOfClass() const {
   // Unauthenticated clients have a low limit, as in Redis.
   if (!in_flight_ && !state_.authenticated()) return {.hard_bytes = kUnauthenticatedOutputMax};

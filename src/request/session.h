@@ -43,10 +43,11 @@ class Session final : public net::Connection::Handler,
   void OnInput(net::Connection& connection) override;
   void OnDrained(net::Connection& connection) override;
   // Requests that arrived before the end of input are still answered, unless they block. As in
-  // Redis, this makes `printf … | nc` work.
+  // Redis, this makes `printf ... | nc` work.
   void OnEndOfInput(net::Connection& connection) override;
   void OnClosed(net::Connection& connection, const Status& reason) override;
-  // Moves the session at once if no batch is running, or else after the current pass.
+  // Moves the session to `target`: immediately if no batch is running, and otherwise after the
+  // current pass.
   void OnMoveWanted(net::Connection& connection, net::Loop& target) override;
 
   // --- LoopState::Member ---
@@ -103,11 +104,12 @@ class Session final : public net::Connection::Handler,
   RequestPath& path_;
   net::Connection* connection_;  // Null after OnClosed.
   const std::shared_ptr<connection::ClientRecord> record_;
-  // The state of the connection's loop. Invalid while the connection moves. After a close it stays
-  // valid until the batch has returned.
+  // The LoopState of the loop that serves the connection. Invalid while the connection is moving
+  // between loops. After the connection closes, it stays valid until the batch has returned.
   LoopState* home_;
 
-  // While a batch is in flight, these two fields belong to its owner (see batch.h).
+  // While a batch is in flight, these two fields belong to the thread that owns the batch (see
+  // batch.h).
   SessionState state_;
   ClientBatch batch_;
 
@@ -118,18 +120,19 @@ class Session final : public net::Connection::Handler,
   bool in_flight_ = false;  // The batch is in any state but IDLE (batch.h).
   bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
-  // Set if the pass found its queue full.
+  // Set if the batch had to wait because its queue in the priority channel was full.
   scheduler::WaitId channel_wait_id_ = scheduler::kDidNotWait;
   bool move_wanted_ = false;  // The session moves to another loop after the pass.
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
   int64_t over_soft_since_ms_ = 0;
-  int64_t unread_since_ns_ = 0;  // The start of the wait for the client to read, or 0.
-  size_t read_ahead_ = 0;        // The session's share of Backpressure::read_ahead.
-  int64_t stuck_since_ms_ = 0;   // When IsStuck last saw progress.
+  // When the session began waiting for the client to read its replies, or 0 if it is not waiting.
+  int64_t unread_since_ns_ = 0;
+  size_t read_ahead_ = 0;       // The session's share of Backpressure::read_ahead.
+  int64_t stuck_since_ms_ = 0;  // When IsStuck last saw progress.
   size_t stuck_unsent_ = 0;
-  size_t reply_peak_ = 0;  // The most reply bytes of one pass in the last few seconds.
+  size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.
   int64_t reply_peak_since_ms_ = 0;
 };
 

@@ -11,8 +11,8 @@ using scheduler::Priority;
 
 namespace {
 
-// Limits the replies of one EXEC or one applied pass, in bytes, if client-output-buffer-limit sets
-// no hard limit.
+// The maximum total reply size of one EXEC or one applied pass, in bytes. Applies only if
+// client-output-buffer-limit sets no hard limit.
 constexpr size_t kReplyBytesMax = size_t{1} << 30;
 
 }  // namespace
@@ -43,8 +43,8 @@ void Login::Confirm() {
   SetUser(user_, user_as_of_);
 }
 
-// A login during a pending delay fails even with the right password. This can happen only with
-// several AUTHs in one transaction.
+// While a throttling delay is pending, a login fails even with the right password. This can happen
+// only with several AUTHs in one transaction.
 bool Login::Throttle(bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
@@ -92,16 +92,16 @@ bool Login::Refresh() {
   return true;
 }
 
-// Returns true if the login is still valid for `current`, the user that now has the session's user
-// name.
+// Returns true if the login is still valid. `current` is the ACL user that is now stored under this
+// session's user name.
 bool Login::IsAcceptedBy(const acl::AclUser& current) const {
   if (!provisional_) return current.life == user_->life;
   if (method_ == acl::LoginMethod::kCertificate) return current.rules.on;
   return method_ == acl::LoginMethod::kNone || current.Accepts(password_hash_);
 }
 
-// Names the user who sent EXEC even after an AUTH inside it, because the whole transaction runs
-// with that user's rights.
+// During EXEC, reports the user who sent the EXEC, even if an AUTH in the transaction has switched
+// users. The whole transaction runs with the original user's permissions.
 acl::AuditClient Login::Audited() const {
   acl::AuditClient client{
       .id = record_.id, .address = record_.endpoint.address, .user = std::nullopt};

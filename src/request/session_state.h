@@ -71,36 +71,37 @@ class Login {
 
   const acl::AclUser& user() const { return *user_; }
   bool authenticated() const { return authenticated_ || user_->open(); }
-  // Returns true if the user has all permissions and no user has changed since that was checked.
-  // The caller can then skip all other ACL checks.
+  // Returns true if the ACL user has all permissions, and no ACL user has changed since that was
+  // checked. The caller can then skip all other ACL checks.
   bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
-  // Returns true if no user has changed since Refresh.
+  // Returns true if no ACL user has changed since the last Refresh.
   bool is_current() const { return user_as_of_ == services_.users->version(); }
   // Returns true until the login has been checked against ACL users that are known to be current.
   bool provisional() const { return provisional_; }
   // Returns the index of the user's priority table, to be passed to
   // ClientSettings::DefaultPriority.
   size_t priority_table() const { return priority_table_; }
-  // Returns the client and user under which the current command is audited. The views last until
-  // the user changes.
+  // Returns the client and user to which the audit log attributes the current command. The string
+  // views in the result stay valid until the user changes.
   acl::AuditClient Audited() const;
 
-  // Looks the user up again if users have changed. Returns false if the user was deleted, or no
-  // longer accepts a provisional login.
+  // Looks up the ACL user again if any ACL user has changed. Returns false if this user was
+  // deleted, or if the login is provisional and the changed user no longer accepts it.
   bool Refresh();
   // Ends the provisional state. Call this once the node has applied all ACL changes acknowledged
   // before the login.
   void Confirm();
 
-  // Logs in as `user`, whose password the caller has checked. After an AUTH inside EXEC, Audited
-  // names the old user until EndExec.
+  // Logs in as `user`, whose password the caller has checked. If `in_exec` is set, Audited() keeps
+  // returning the previous user until EndExec is called.
   void ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec);
   void EndExec() { exec_user_.reset(); }
   // Logs in as `user`, who must be enabled and named by the client's certificate.
   void ByCertificate(acl::AclUserRef user);
   void Reset();  // Returns to the default user.
 
-  // Counts a right or wrong password (LoginThrottle). Returns false if the login must fail.
+  // Reports a password attempt to the LoginThrottle; `right` is true if the password was correct.
+  // Returns false if the login must fail.
   bool Throttle(bool right);
   // Returns true if login throttling delays the reply. The pass must then end.
   bool delayed() const { return delay_ms_ != 0; }
@@ -113,7 +114,7 @@ class Login {
   const SessionServices& services_;
   connection::ClientRecord& record_;
   acl::AclUserRef user_;
-  // The user who sent the running EXEC, if an AUTH in it has succeeded.
+  // The ACL user that sent the running EXEC. Set only if an AUTH inside that transaction succeeded.
   acl::AclUserRef exec_user_;
   uint64_t user_as_of_ = 0;          // AclUsers::version() when user_ was looked up.
   uint64_t unrestricted_as_of_ = 0;  // Equals user_as_of_, or 0 if the user is restricted.
@@ -122,11 +123,11 @@ class Login {
   bool provisional_ = true;
   bool revocation_audited_ = false;
   acl::LoginMethod method_ = acl::LoginMethod::kNone;
-  std::string password_hash_;  // Empty unless a provisional login has given a password.
+  std::string password_hash_;  // The hash of the password used for a provisional login, or empty.
   int64_t delay_ms_ = 0;
 };
 
-// The limits that make the server close a client that exceeds them.
+// Identifies which limit a client has exceeded. The server disconnects such a client.
 enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory };
 
 class SessionState final : public commands::SessionView {
@@ -156,8 +157,8 @@ class SessionState final : public commands::SessionView {
   // request, because it counts the requests that SKIP suppresses.
   bool DropsReply();
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
-  // Checks the size of replies that are produced in one piece, without waiting for the client to
-  // read: those of one EXEC or one applied pass. Returns false if they exceed a limit. The session
+  // Checks the total size of the replies to one EXEC or one applied pass, which are produced all at
+  // once without waiting for the client to read. Returns false if they exceed a limit. The session
   // then closes without answering.
   bool CheckReplyBytes(size_t bytes);
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
@@ -181,8 +182,8 @@ class SessionState final : public commands::SessionView {
   bool listens() const { return subscriptions_.any() || replica_.follows(); }
   // Returns true if the client receives the stream of MONITOR or SYNC.
   bool follows() const { return subscriptions_.monitors() || replica_.follows(); }
-  // Forgets the elided WATCH (batch.h), which must exist, and the MULTI after it. Returns the
-  // WATCH's request index.
+  // Undoes the elided WATCH (see batch.h) and any MULTI after it. Returns the WATCH's index in the
+  // batch. Requires that a WATCH was elided.
   size_t TakeBackElidedWatch();
   // Marks the client as blocked while one of its commands waits.
   void SetBlocked(bool on);
@@ -201,7 +202,8 @@ class SessionState final : public commands::SessionView {
   void SetRespVersion(int version) override {
     resp_version_ = version;
     record->resp_version.store(version, std::memory_order_relaxed);
-    // Other clients may redirect their invalidation messages to a RESP3 client.
+    // Open the push queue, because other clients may redirect their invalidation messages to any
+    // RESP3 client.
     if (version == 3) pushes.Open();
   }
   bool authenticated() const override { return login.authenticated(); }

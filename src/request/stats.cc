@@ -69,12 +69,14 @@ StatsBlock::Buckets* StatsBlock::MakeBuckets(Cell& cell) {
 void StatsBlock::RecordError(std::string_view reply) {
   Add(Counter::kErrorReplies);
   if (!reply.empty() && reply.front() == '-') reply.remove_prefix(1);
-  // Scripts choose their own codes. As in Valkey, a long first word does not count as a code.
+  // Limit the length of an error code, because scripts can return arbitrary errors. As in Valkey, a
+  // longer first word does not count as a code.
   constexpr size_t kCodeBytesMax = 30;
   const std::string_view head = reply.substr(0, kCodeBytesMax + 1);
   const std::string_view word = head.substr(0, head.find_first_of(" \r\n"));
   std::string code = word.size() > kCodeBytesMax ? "ERR" : Printable(word, 4 * kCodeBytesMax);
-  std::ranges::replace(code, ':', '_');  // INFO separates names from values by a colon.
+  // Replace colons, which separate names from values in INFO.
+  std::ranges::replace(code, ':', '_');
   MutexLock lock(errors_mu_);
   auto it = errors_.find(code);
   if (it == errors_.end()) {
@@ -151,7 +153,8 @@ uint64_t Stats::SinceStart(Counter counter) const {
 }
 
 Stats::Sums Stats::SumSinceReset() const {
-  MutexLock lock(mu_);  // Locked first, so that the baseline is never newer than the sums.
+  // Lock before summing, so that the reset baseline is never newer than the sums.
+  MutexLock lock(mu_);
   Sums sums = Sum();
   if (baseline_ != nullptr) sums.Subtract(*baseline_);
   return sums;

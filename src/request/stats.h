@@ -35,8 +35,8 @@ struct SlotTraffic {
   uint64_t bytes_out = 0;
 };
 
-// The class is thread-safe. It allocates its 384 KB when first enabled, and keeps its counts while
-// disabled, as Valkey does.
+// Thread-safe. Allocates its 384 KB table when first enabled, and keeps its counts while disabled,
+// as Valkey does.
 class SlotCounters {
  public:
   SlotCounters() = default;
@@ -82,10 +82,11 @@ struct ErrorStats {
 
 struct CommandPercentiles {
   int command_id = 0;
-  std::vector<std::pair<double, double>> us;  // Pairs of a percentage and its latency.
+  std::vector<std::pair<double, double>> us;  // Pairs of (percentile, latency in microseconds).
 };
 
-// The calls of one command by duration. A bucket includes all calls of at most `le_us`.
+// The latency histogram of one command. Buckets are cumulative: each counts all calls that took at
+// most `le_us`.
 struct CommandHistogram {
   int command_id = 0;
   uint64_t calls = 0;
@@ -93,7 +94,7 @@ struct CommandHistogram {
     uint64_t le_us = 0;
     uint64_t cumulative_calls = 0;
   };
-  std::vector<Bucket> buckets;  // Ascending. Buckets that add no call are omitted.
+  std::vector<Bucket> buckets;  // In ascending order. Omitted if the count equals the previous one.
 };
 
 enum class Counter : uint8_t {
@@ -110,7 +111,8 @@ enum class Counter : uint8_t {
   kInputLimitCloses,
   kOutputLimitCloses,
   kStaleReadsRefused,
-  kRequests,  // Critical requests. One counter for each lower priority follows.
+  // Counts critical-priority requests. The counters for the lower priorities follow in order.
+  kRequests,
   // Must stay last, because kCounterCount depends on it.
   kRequestsOfLow = kRequests + static_cast<uint8_t>(scheduler::Priority::kLow),
 };
@@ -161,7 +163,7 @@ class StatsBlock {
     std::atomic<uint64_t> nanoseconds{0};
     std::atomic<uint64_t> rejected{0};
     std::atomic<uint64_t> failed{0};
-    // Allocated by the first call, and kept as long as the block.
+    // Allocated on first use, and freed together with the StatsBlock.
     std::atomic<Buckets*> buckets{nullptr};
   };
 
@@ -184,7 +186,8 @@ class Stats {
   StatsBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
   SlotCounters& slots() { return slots_; }
 
-  // The ...SinceStart methods ignore resets, so they never decrease. The others count from Reset.
+  // The ...SinceStart methods ignore resets, so their values never decrease. The other getters
+  // count from the last Reset.
   uint64_t SinceStart(Counter counter) const;
   // Returns the commands that were called or rejected, ordered by id.
   std::vector<CommandStats> Commands() const;
@@ -255,7 +258,8 @@ inline constexpr size_t kStageCount = 7;
 inline constexpr std::array<std::string_view, kStageCount> kStageNames = {
     "parse", "queue", "propose", "fsync", "commit", "apply", "reply"};
 
-// The consistency of a read. Linearizable reads are split by their proof of freshness.
+// The consistency level of a read. Linearizable reads are split by how they prove freshness: by
+// lease or by ReadIndex.
 enum class ReadKind : uint8_t { kLease, kReadIndex, kBounded, kAny };
 inline constexpr size_t kReadKinds = 4;
 inline constexpr std::array<std::string_view, kReadKinds> kReadKindNames = {"lease", "read_index",

@@ -42,7 +42,7 @@ HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
 
 namespace {
 
-// RunMoreUrgent returns after this many tasks, so that the long read that it interrupts cannot
+// RunMoreUrgent runs at most this many tasks per call, so that the interrupted read does not
 // starve.
 constexpr int kTasksBetweenSteps = 4;
 

@@ -11,19 +11,19 @@
 
 namespace kiwi::request {
 
-// Marks the calling thread as that of `loop`, which began to drain the priority channel at
-// `since_ticks`.
+// Marks the calling thread as the thread of `loop`. `since_ticks` is the time at which the loop
+// began draining the priority channel.
 void SetCurrentLoop(net::Loop* loop, uint64_t since_ticks);
-// Returns the loop of the calling thread, or null on any other thread.
+// Returns the net loop that the calling thread runs, or null if it does not run one.
 net::Loop* CurrentLoop();
 // Returns true if the current loop has been draining the channel for so long that it should leave
 // longer reads to workers.
 bool LoopIsLate();
 
-// Returns true within the scope of a HoldingStripes object. A nested read then takes no locks, and
-// the thread must not wait for another thread, which might need the stripes.
+// Returns true within the scope of a HoldingStripes object. A nested read then takes no locks. The
+// thread must not wait for another thread, because that thread might need the same stripe locks.
 bool HoldsStripes();
-// Returns kNo on net loops and on threads that hold stripes.
+// Returns kNo on net loops and on threads that hold stripe locks.
 MayBlock ThreadMayBlock();
 
 // Marks the calling thread as holding stripe locks until the end of the scope.
@@ -58,8 +58,8 @@ class RunningAt {
   const scheduler::Priority before_;
 };
 
-// Runs a few queued tasks whose priority is above the thread's. Call this between two steps of a
-// long read, while holding no lock.
+// Runs a few queued tasks that have a higher priority than the thread's current work. Call this
+// between the steps of a long read, while holding no lock.
 void RunMoreUrgent(scheduler::PriorityChannel& channel);
 
 }  // namespace kiwi::request

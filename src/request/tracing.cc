@@ -82,8 +82,8 @@ struct BatchTracer::OpenSpan {
   }
 };
 
-// batches_ starts at the client's id, because starting at 0 would time the first batch of every
-// connection.
+// Start the batch counter at the client id rather than at 0. Otherwise the first batch of every
+// connection would be timed.
 BatchTracer::BatchTracer(Batch* batch, StageStats* stages)
     : batch_(*batch), stages_(*stages), batches_(static_cast<uint8_t>(batch->session().id())) {}
 
@@ -157,7 +157,8 @@ void BatchTracer::FinishStages() {
   PassTimes& times = batch_.outcome.times;
   const StageDurations stages = MeasureStages(times, Ticks::Now());
   if (span_ != nullptr) AddStageSpans(stages);
-  // Clients choose what they trace, so counting those batches would bias the histograms.
+  // Record only the regularly sampled batches. Including those that clients chose to trace would
+  // bias the histograms.
   if (picked_ && stages_.enabled()) RecordStages(stages);
   times.NextPass();
   // The following passes only send deferred replies, so they are not timed.
@@ -165,7 +166,8 @@ void BatchTracer::FinishStages() {
 }
 
 void BatchTracer::RecordStages(const StageDurations& stages) {
-  constexpr size_t kCommandsMax = 16;  // Further distinct commands of a batch are not recorded.
+  // At most this many distinct commands are recorded per batch.
+  constexpr size_t kCommandsMax = 16;
   std::array<StageBlock::CommandCount, kCommandsMax> counts;
   size_t used = 0;
   bool reads = false;

@@ -43,7 +43,7 @@ class BatchTracer {
     if (batch_.outcome.times.sampled) FinishStages();
     if (answered && span_ != nullptr) EndSpan();
   }
-  // Returns true if the batch is one of those that are timed.
+  // Returns true if this batch was picked as a timing sample.
   bool picked() const { return picked_; }
 
  private:

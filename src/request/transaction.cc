@@ -72,7 +72,7 @@ keyspace::StripeSet QueuedCommands::Stripes() const {
     if (!queued.refusal.empty()) continue;
     const auto args = queued.Args();
     stripes.Merge(CommandTable::Stripes(*queued.command, args));
-    // Server commands may look at the whole keyspace (INFO, DEBUG DIGEST …).
+    // Lock all stripes for server commands such as INFO and DEBUG DIGEST, which may read any key.
     if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
       stripes.AddAll();
     }

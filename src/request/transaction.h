@@ -26,8 +26,8 @@ class QueuedCommands {
     std::string refusal;  // If set, EXEC replies with this error and skips the command.
     // The logged form of a script or a PUBLISH. Empty for other commands.
     std::vector<std::string_view> logged_args;
-    // The write that is logged instead of a command that changes replicated settings. Empty for
-    // other commands.
+    // For a command that changes replicated settings, the write that is logged in its place. Empty
+    // for other commands.
     std::vector<std::string> settings_write;
 
     std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
@@ -51,10 +51,11 @@ class QueuedCommands {
   // command.
   void Add(const commands::Command* command, commands::Args args, std::string_view refusal,
            std::vector<std::string> settings_write = {});
-  // Returns how much a command adds to bytes(), which is never less than its size in the record.
+  // Returns how much queuing a command adds to bytes(). This is an upper bound on the command's
+  // size in the log record.
   static size_t BytesOf(commands::Args args);
-  // Follows the queued SELECTs, starting from `db`, to assign each command its database before
-  // anything runs.
+  // Assigns each queued command its database before anything runs, starting from `db` and following
+  // the queued SELECTs.
   void ResolveDatabases(int db, int databases);
   void Clear();
   // Makes EXEC answer the command with `error`, for example because the user has lost the
@@ -62,7 +63,7 @@ class QueuedCommands {
   void Refuse(size_t index, std::string error);
 
   const std::vector<Queued>& commands() const { return commands_; }
-  // The views must stay valid until the transaction has run.
+  // The strings that `args` points to must stay valid until the transaction has run.
   void SetLoggedArgs(size_t index, std::vector<std::string_view> args) {
     commands_[index].logged_args = std::move(args);
   }
@@ -113,22 +114,22 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  // The index in the batch of the current pass's first WATCH that was elided, and so registered no
-  // keys (batch.h).
+  // The batch index of the first elided WATCH in the current pass, if any. An elided WATCH
+  // registers no keys (see batch.h).
   std::optional<size_t> elided_watch;
 
-  // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the
-  // changes since then.
+  // Adds a watch unless the key is already watched. The earlier watch is kept, because replacing it
+  // would miss changes made between the two WATCH commands.
   void AddWatch(Watch watch);
   void Unwatch();
-  // Returns the size of the queue and the watched keys, which is never less than the size of the
-  // record.
+  // Returns the size of the queued commands and watched keys, which is an upper bound on the size
+  // of the log record.
   size_t bytes() const { return queue.bytes() + watch_bytes; }
   // Returns true if the transaction must not run on a net loop.
   bool slow() const;
   keyspace::StripeSet Stripes() const;
-  // Reports to `access.due` the expiring keys that the reads and watches will meet. The caller
-  // holds all of Stripes().
+  // Reports to `access.due` any expired keys that are watched or that the queued reads will access.
+  // The caller must hold the locks of all stripes in Stripes().
   void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   // Returns the watches in the form of the log record. The result points into `watches`.
   std::vector<raft::WatchedKey> WatchedKeys() const;

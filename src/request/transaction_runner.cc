@@ -68,7 +68,7 @@ Step TransactionRunner::Execute(Batch& batch, Request& request) {
   return AnswerStatus(batch, request);
 }
 
-// Answers and reports a call with `error`, or with OK if that is empty.
+// Replies with `error`, or with OK if `error` is empty, and reports the call.
 Step TransactionRunner::AnswerStatus(Batch& batch, Request& request, std::string_view error) {
   return batch.Answer(request, [&](ReplyWriter& reply) {
     CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
@@ -82,12 +82,12 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
   if (request.command->Is(commands::kScript)) {
     if (const auto step = scripts_->AdmitQueued(batch, request)) return *step;
   }
-  // A transaction that will be aborted need not keep its commands.
+  // Store the command only if EXEC can still run the transaction.
   if (session.multi.can_exec()) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
-    // With shards, settings cannot change inside a transaction, because that change would have to
+    // In a sharded cluster, a transaction cannot change settings, because the change would have to
     // reach all shards.
     const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
     session.multi.queue.Add(
@@ -134,7 +134,8 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   QueuedCommands& queue = session.multi.queue;
   const bool attaches = !queue.has_write() && batch.has_pending_writes();
-  // A long transaction needs a worker. If it only reads, it must not delay the applier either.
+  // Move a slow transaction to a worker if this thread must not block, or if the transaction is
+  // read-only and would otherwise run in the applier and delay it.
   if (session.multi.slow() && (ThreadMayBlock() == MayBlock::kNo || attaches)) {
     return batch.MoveToWorker();
   }
@@ -159,8 +160,8 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
-  // Look for expired keys before running anything. The request runs again after they are deleted,
-  // and commands such as PUBLISH must not run twice.
+  // Look for expired keys before running any command. If there are some, EXEC starts over once they
+  // are deleted, and commands such as PUBLISH must not run twice.
   keyspace::DueKeys due = reads_->NewDueKeys();
   const AccessContext access = reads_->Now(&due);
   queued.NoteExpired(*keyspace_, access);
@@ -241,8 +242,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
     const QueuedCommands::Queued& queued = queue.commands()[i];
     const std::vector<std::string_view> args = queued.Args();
     const Call call{*queued.command, args, queued.db, exec.tracked};
-    // Commands that scan all keys reply at once. A deferred scan may have to start over, which a
-    // transaction cannot do.
+    // Do not defer the reply of a command that scans all keys. A deferred scan may have to start
+    // over, which is impossible inside a transaction.
     auto* const deferred =
         call.command.Is(commands::kAllStripes) ? nullptr : &batch.outcome.deferred;
     reply.set_resp_version(session.resp_version());
@@ -254,7 +255,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
       if (queued.is_write()) {
         run_write(reply, deferred, session.id());
       } else {
-        reply.Ok();  // EXEC has checked and dropped the watches already.
+        // UNWATCH has nothing to do here, because EXEC has already checked and dropped the watches.
+        reply.Ok();
       }
       scope.Finish(queued.is_write() ? access.log_index : 0);
     } else {

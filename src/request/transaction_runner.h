@@ -21,11 +21,11 @@ class Admission;
 
 struct TransactionStep;
 
-// The class is thread-safe. Only the owner of a batch may pass it in.
+// Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class TransactionRunner {
  public:
-  // Returns the internal write that replaces a call which changes replicated settings, or an empty
-  // vector.
+  // For a command that changes replicated settings, returns the internal write to log in its place.
+  // For any other command, returns an empty vector.
   using SettingsWriteOf = std::vector<std::string> (*)(const commands::Command&, commands::Args);
 
   // The collaborators must outlive every call.
@@ -45,11 +45,12 @@ class TransactionRunner {
   Step Execute(Batch& batch, Request& request);
   // Adds an admitted request to the session's open transaction.
   Step Enqueue(Batch& batch, Request& request);
-  // Runs the transaction of `exec`, whose stripes are held. `seed` is the seed of its log record.
-  // If `refusal` is not empty, it is the error reply and nothing runs.
+  // Runs the transaction of `exec`. The caller must hold its stripe locks. `seed` is the random
+  // seed of its log record. If `refusal` is not empty, replies with that error and runs nothing.
   void Run(Batch& batch, const Request& exec, const keyspace::AccessContext& access, uint64_t seed,
            resp::ReplyWriter& reply, std::string_view refusal = {});
-  // Appends the record of a logged EXEC again, after its user has changed.
+  // Rebuilds and appends the log record of an already logged EXEC, after the client's ACL user has
+  // changed.
   void LogAgain(Batch& batch, Request& exec);
 
  private:

@@ -6,13 +6,13 @@
 namespace kiwi::request {
 namespace {
 
-// Returns true if the key has changed between WATCH and `access`.
+// Returns true if the key has changed between the WATCH and the point in time given by `access`.
 bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                        const raft::WatchedKey& watch) {
   // The number of databases may have shrunk since WATCH.
   if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
-  // A key counts as changed if its slot is not on this shard now, because another shard may have
-  // changed it.
+  // Treat the key as changed if this shard no longer serves its hash slot, because another shard
+  // may have modified it.
   if (keyspace.slots().hides(KeySlot(watch.key))) return true;
   const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
   return db.ChangedSince(watch.key, watch.index, watch.existed);

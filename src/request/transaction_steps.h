@@ -2,8 +2,9 @@
 // file, so all nodes apply the same writes with the same seeds and the same budget.
 //
 // The client's node builds the steps from the queued commands, which include the reads, and sends
-// the replies (TransactionRunner). Other nodes build them from the log record, which holds only the
-// writes, and discard the replies (Applier). The caller holds the stripes of the transaction.
+// the replies (TransactionRunner). Other nodes build the steps from the log record, which holds
+// only the writes, and discard the replies (Applier). The caller must hold the transaction's stripe
+// locks.
 #pragma once
 
 #include <cstddef>
@@ -17,7 +18,8 @@
 
 namespace kiwi::request {
 
-// One command of a transaction. A step that is not in the log record keeps the default values.
+// One command of a transaction. For a command that is not in the log record, such as a read, all
+// fields keep their default values.
 struct TransactionStep {
   bool logged = false;
   const commands::Command* write = nullptr;  // Null if the logged command is invalid.

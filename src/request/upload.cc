@@ -153,7 +153,8 @@ namespace {
 
 constexpr size_t kPieceBytes = size_t{256} << 10;
 constexpr int kPiecesInFlightMax = 4;
-// A leader change loses pieces. An upload retries at most this many times.
+// The maximum number of retries per upload. Retries are needed because a leader change can lose
+// pieces.
 constexpr int kRepeatsMax = 10;
 constexpr uintptr_t kPageBytes = 4096;
 
@@ -184,7 +185,8 @@ void Upload::DropAll(raft::Node& node, const LargeArgs& args) {
 }
 
 void Upload::Advance() {
-  if (proposing_) return mu_.Unlock();  // The proposing thread will check again.
+  // Another call to Advance is already proposing, and will check for more work before it stops.
+  if (proposing_) return mu_.Unlock();
   proposing_ = true;
   for (Piece piece; TakeNext(&piece);) {
     ++in_flight_;
@@ -239,8 +241,8 @@ void Upload::OnReply(const Piece& piece, const WriteResult& result) {
   Advance();
 }
 
-// Handles the result of one piece. Its reply is the number of the argument's bytes that the
-// keyspace holds so far.
+// Handles the result of one piece. The reply says how many bytes of the argument the keyspace has
+// stored so far.
 void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   if (!result.ok()) {
     const bool lost = result.status().code() == StatusCode::kUnknownOutcome;
@@ -255,8 +257,8 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
     GiveBackInput();
   }
   if (held >= piece.end) return;
-  // The piece was not appended, because an earlier one was lost. Retry, unless the whole upload was
-  // lost.
+  // This piece was not appended, because an earlier piece was lost. Retry, unless the pieces that
+  // were already stored have been lost too.
   if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
 }
 
@@ -265,8 +267,8 @@ bool Upload::Repeat() {
   return repeats_ = true;
 }
 
-// Releases the memory reservation for bytes that were uploaded, because the keyspace's usage
-// includes them now.
+// Releases the memory reservation for bytes that have been uploaded, because they now count toward
+// the keyspace's memory usage.
 void Upload::ReleaseMemory(uint64_t bytes) {
   Pass::Reservation& reservation = batch_.pass.reservation;
   bytes = std::min(bytes, reservation.taken);
@@ -274,7 +276,7 @@ void Upload::ReleaseMemory(uint64_t bytes) {
   budget_.Return(bytes);
 }
 
-// Frees the pages of the client's input that have been uploaded. The argument's first page stays,
+// Frees the already uploaded pages of the client's input buffer. The argument's first page is kept,
 // because the command logs show its first bytes.
 void Upload::GiveBackInput() {
   if (args_.keeps_input) return;

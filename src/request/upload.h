@@ -22,20 +22,20 @@ class Node;
 
 namespace kiwi::commands {
 
-// Internal commands that send the large arguments of a write through the log ahead of it, in pieces
-// (keyspace/uploads.h). Other writes run between two pieces, and no node has to hold a large entry.
-// docs/formats.md describes the commands.
+// Internal commands that log a write's large arguments in pieces, ahead of the write itself
+// (keyspace/uploads.h). Other writes can run between the pieces, and no node has to hold a large
+// entry. docs/formats.md describes the commands.
 
 inline constexpr std::string_view kUploadCommand = "_upload";           // id size offset bytes
 inline constexpr std::string_view kDropUploadCommand = "_upload-drop";  // id
-// The arguments are: count (position id)... command. The command's arguments at these positions are
-// empty.
+// The arguments are: count (position id)... command. Each (position id) pair stands for an uploaded
+// argument, which is left empty in `command`.
 inline constexpr std::string_view kWithUploadsCommand = "_with-uploads";
 
 inline constexpr std::string_view kUploadLostError =
     "TRYAGAIN The cluster has not received the whole value; nothing has changed";
 
-// Returns true if the command's arguments may be uploaded, except for its keys.
+// Returns true if the command's large non-key arguments may be uploaded in pieces.
 bool TakesUploads(const Command& command);
 
 }  // namespace kiwi::commands
@@ -55,14 +55,15 @@ struct LargeArgs {
   std::vector<Argument> arguments;
   // The logged form of the command, which refers to the uploads by id.
   std::vector<std::string_view> logged;
-  std::vector<std::string> texts;  // The strings that `logged` adds to the arguments.
+  std::vector<std::string> texts;  // Owns the strings in `logged` that are not original arguments.
   std::string error;               // The error reply if the upload has failed.
-  // If false, the upload releases most of each argument's pages, which then read as zeros.
+  // If false, most memory pages of each argument are freed as they are uploaded, and read as zeros
+  // from then on.
   bool keeps_input = false;
 };
 
-// Sends the large arguments of one request through the log. The object owns the batch until it
-// resumes it, and then deletes itself.
+// Sends the large arguments of one request through the log. The Upload owns the batch while it
+// runs. When it is done, it resumes the batch and deletes itself.
 class Upload {
  public:
   // Uploads batch.large_args. The batch is resumed once the keyspace holds all pieces, or
@@ -90,7 +91,7 @@ class Upload {
   void Propose(const Piece& piece);
   void OnReply(const Piece& piece, const WriteResult& result) KIWI_EXCLUDES(mu_);
   void NoteReply(const Piece& piece, const WriteResult& result) KIWI_REQUIRES(mu_);
-  bool Repeat() KIWI_REQUIRES(mu_);  // Schedules a retry. Returns false if none is left.
+  bool Repeat() KIWI_REQUIRES(mu_);  // Schedules a retry. Returns false if no retries are left.
   void ReleaseMemory(uint64_t bytes) KIWI_REQUIRES(mu_);
   void GiveBackInput() KIWI_REQUIRES(mu_);
   void Finish();
@@ -104,13 +105,14 @@ class Upload {
   Mutex mu_;
   size_t argument_ KIWI_GUARDED_BY(mu_) = 0;  // The argument that is being uploaded.
   uint64_t next_ KIWI_GUARDED_BY(mu_) = 0;    // The offset of the next piece.
-  uint64_t held_ KIWI_GUARDED_BY(mu_) = 0;    // The argument's bytes that the keyspace holds.
-  int in_flight_ KIWI_GUARDED_BY(mu_) = 0;    // Pieces in flight.
+  // How many bytes of the current argument the keyspace has stored so far.
+  uint64_t held_ KIWI_GUARDED_BY(mu_) = 0;
+  int in_flight_ KIWI_GUARDED_BY(mu_) = 0;  // Pieces in flight.
   bool proposing_ KIWI_GUARDED_BY(mu_) = false;
-  // Set if pieces were lost. Once none is in flight, the upload resumes from held_.
+  // Set if pieces were lost. Once no piece is in flight, the upload resumes from offset held_.
   bool repeats_ KIWI_GUARDED_BY(mu_) = false;
   int repeats_left_ KIWI_GUARDED_BY(mu_);
-  // The end of the argument's pages that have been returned to the system.
+  // The address up to which the argument's pages have been returned to the operating system.
   uintptr_t given_back_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

@@ -82,8 +82,8 @@ Status ClientPorts::Rebind(const std::vector<std::string>& addresses) {
   return status;
 }
 
-// Closes all TCP listeners, and opens them on `addresses`. Closing comes first, because the
-// addresses may overlap.
+// Closes all TCP listeners, and reopens them on `addresses`. They must be closed first, because the
+// old and new addresses may overlap.
 Status ClientPorts::Reopen(const std::vector<std::string>& addresses) {
   std::map<PortKind, Listener> old;
   {
@@ -173,7 +173,8 @@ void Acceptor::Close() {
   handshaker_.Stop();
 }
 
-// Surplus clients are closed at once, so that they hold no descriptor while they wait for a loop.
+// Clients beyond maxclients are closed immediately, so that they do not hold a file descriptor
+// while waiting for a loop.
 bool Acceptor::Admit(int fd, bool tls) {
   if (open_clients_.load() >= max_clients_.load()) {
     services_.stats->Local().Add(request::Counter::kConnectionsRejected);
@@ -265,8 +266,9 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
   (void)std::make_unique<request::Session>(&services_, connection, std::move(record)).release();
 }
 
-// Asks every loop to close the session, because sessions move between loops. A session that is
-// moving right now finds the kill flag in its ClientRecord.
+// Asks every loop to close the session, because sessions move between loops and it could be on any
+// of them. A session that is in the middle of a move sees the kill flag in its ClientRecord
+// instead.
 void Acceptor::KillSession(uint64_t id) {
   services_.loops->ForEachLoop([id](net::Loop& loop) {
     loop.PostFunction(

@@ -47,7 +47,7 @@ config::Rows AcceptorRows(AcceptorOptions& o);
 // Owns the TCP ports, which may change while the server runs, and the unix socket. Thread-safe.
 class ClientPorts {
  public:
-  // Receives each accepted socket. Clients of the unix socket count as kPlain.
+  // Called with each accepted socket. Unix socket clients are reported as kPlain.
   using Accept = std::function<void(PortKind kind, int fd)>;
 
   // Accepts connections on `loop`, which must outlive this object. The port in `options` is not
@@ -85,7 +85,7 @@ class ClientPorts {
   const Accept accept_;
   const std::function<bool()> accepts_;
 
-  mutable Mutex mu_;  // Not held while a listener closes, because that waits for the loop.
+  mutable Mutex mu_;  // Not held while closing a listener, because closing waits for the loop.
   std::vector<std::string> bind_ KIWI_GUARDED_BY(mu_) = options_.bind;
   PortNumbers ports_ KIWI_GUARDED_BY(mu_);
   std::map<PortKind, Listener> tcp_ KIWI_GUARDED_BY(mu_);
@@ -117,10 +117,10 @@ class Acceptor {
   void SetOptions(const AcceptorOptions& options);
 
  private:
-  // Takes a client slot. If maxclients is reached, closes `fd` and returns false.
+  // Counts a new client toward maxclients. If the limit is reached, closes `fd` and returns false.
   bool Admit(int fd, bool tls);
-  // Creates the socket's connection on `loop`. On failure, returns null and releases the client
-  // slot that Admit took.
+  // Creates the socket's connection on `loop`. On failure, returns null and stops counting the
+  // client toward maxclients (see Admit).
   net::Connection* Connect(net::Loop& loop, const net::Socket& socket);
   void Accept(PortKind kind, int fd);
   void OnHandshakeFailed(const std::string& peer, const Status& reason);
@@ -139,8 +139,8 @@ class Acceptor {
   LoginThrottle logins_;
   request::SessionServices services_;
   std::unique_ptr<ClientPorts> ports_;
-  // The number of clients that count towards maxclients, including those that wait for a loop or a
-  // handshake.
+  // The number of clients that count toward maxclients, including those still waiting to be
+  // assigned to a loop or to complete a TLS handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<bool> protected_mode_{true};
   std::atomic<int> tcp_keepalive_s_{0};

@@ -24,9 +24,9 @@
 namespace kiwi::commands {
 namespace {
 
-// Lets the pool start a substitute for this worker while it waits for a configuration change. Such
-// changes run one at a time, and in a sharded cluster the current one may wait a long time for
-// shard 1.
+// Lets the pool start a replacement worker while this one waits for a configuration change. Such
+// changes run one at a time, and in a sharded cluster the change in progress may wait a long time
+// for shard 1.
 std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;
@@ -90,7 +90,8 @@ void ResetStat(Context& ctx) {
 }
 
 Status RewriteFile(Context& ctx) {
-  // The rewrite may wait for another thread, which may need the stripes that this thread holds.
+  // Refuse while holding stripe locks: the rewrite may wait for another thread that needs those
+  // locks, which would deadlock.
   if (request::HoldsStripes()) {
     return {StatusCode::kFailedPrecondition, "not allowed inside a transaction"};
   }
@@ -159,8 +160,8 @@ void Shutdown(Context& ctx) {
     return std::ranges::count_if(
         options, [name](std::string_view arg) { return EqualsIgnoreCase(arg, name); });
   };
-  // SHUTDOWN ABORT always fails, because a shutdown never waits for replicas and so is never
-  // pending.
+  // SHUTDOWN ABORT always fails. Kiwi's shutdown never waits for replicas, so there is never a
+  // pending shutdown to abort.
   if (options.size() == 1 && count("abort") == 1)
     return ctx.reply.Error("ERR No shutdown in progress.");
   const auto save = count("save");

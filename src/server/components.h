@@ -53,7 +53,7 @@ struct ProcessHooks {
   Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };
 
-// Only code that spans all components takes this struct: the options, the statistics, and
+// Pass this struct only to code that needs all components: the options, the statistics, and
 // commands such as DEBUG and SHUTDOWN. Every other class gets just its own collaborators.
 //
 // The members are constructed from top to bottom. A constructor may store a pointer to a later
@@ -81,7 +81,7 @@ struct Components {
   membership::ClusterConfig cluster_config;
   const std::string run_id = RandomId();
   int64_t started_unix_ms = 0;
-  // Monotonic time. Server::Start sets both start times.
+  // The start time on the monotonic clock. Server::Start sets this and started_unix_ms.
   int64_t started_ns = 0;
 
   request::Stats stats;

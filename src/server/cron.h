@@ -11,26 +11,26 @@ namespace kiwi::server {
 
 struct Components;
 
-// The work runs on one net loop. Any thread may pause the housekeeping, or check whether it is
-// paused.
+// The periodic work runs on a single net loop. PauseHousekeeping and housekeeping_paused may be
+// called from any thread.
 class Cron {
  public:
   explicit Cron(Components* parts);
 
   // Adds the timer to `loop`. Call it once, before the loop's thread starts.
   void Attach(net::Loop& loop);
-  // Pauses the work that a standalone Redis also does, for DEBUG PAUSE-CRON. Cluster work
-  // continues.
+  // Implements DEBUG PAUSE-CRON. Pauses only the periodic work that a standalone Redis also does;
+  // cluster work continues.
   void PauseHousekeeping(bool on) { housekeeping_paused_ = on; }
   bool housekeeping_paused() const { return housekeeping_paused_; }
 
  private:
   void Tick();
   void Housekeeping(int64_t now_ms);
-  // Proposes an empty write after the leader's wall clock has been changed. Without it, an idle
-  // cluster would keep using the old time, even after a restart.
+  // Proposes an empty write after the leader's wall clock has been changed, to put the new time
+  // into the log. Otherwise an idle cluster would keep using the old time, even after a restart.
   void LogWallClock();
-  // Calls Engine::PersistLossMark on a worker, because that waits for the disk.
+  // Runs Engine::PersistLossMark on a worker, because it blocks on the disk.
   void PersistLossMark(scheduler::UniqueTask& task);
 
   Components& parts_;

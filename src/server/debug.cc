@@ -275,11 +275,11 @@ void DigestValue(Context& ctx) {
 struct Population {
   int64_t count = 0;
   std::string_view prefix = "key";
-  int64_t value_bytes = -1;  // -1 keeps the length of "value:<n>".
+  int64_t value_bytes = -1;  // The size of each value. With -1, the value is just "value:<n>".
 };
 
-// Writes the missing keys of [begin, end) whose slots this node serves. Returns false after writing
-// an error.
+// Creates the keys numbered [begin, end), skipping those that exist or whose hash slot this node
+// does not serve. On failure, replies with an error and returns false.
 bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, int64_t end) {
   std::vector<std::string> strings;
   strings.reserve(static_cast<size_t>(end - begin) * 2);
@@ -345,7 +345,7 @@ Status ReloadCheckpoint(server::Components& parts) {
   if (request::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
-  constexpr int kTries = 100;  // A concurrent write makes an attempt fail.
+  constexpr int kTries = 100;  // Retry, because any concurrent write makes an attempt fail.
   Status status;
   for (int i = 0; i < kTries && !parts.dispatcher.draining(); ++i) {
     KIWI_RETURN_IF_ERROR(parts.engine->node().applier().WaitCheckpoint());
@@ -413,7 +413,7 @@ void DebugHelp(Context& ctx) {
 
 struct DebugCommand {
   std::string_view name;
-  int args_min;  // Counts DEBUG and the subcommand too.
+  int args_min;  // Includes "DEBUG" and the subcommand name.
   int args_max;  // -1 for no limit.
   Handler handler;
 };

@@ -1,4 +1,4 @@
-// The state of DEBUG, the command for tests of the server and of client libraries.
+// State for the DEBUG command, which is used to test the server and client libraries.
 #pragma once
 
 #include <atomic>
@@ -16,7 +16,8 @@ class DebugPauses {
 
   void SleepUs(int64_t us) const;
 
-  // Waits for `us`, or until ReleaseStripes is called. The caller holds stripes.
+  // Waits for `us` microseconds, or until ReleaseStripes is called. The caller holds stripe locks
+  // throughout the wait.
   void HoldStripes(int64_t us);
   void ReleaseStripes() { stripe_releases_.fetch_add(1); }
   int stripe_holders() const { return stripe_holders_.load(); }

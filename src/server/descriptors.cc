@@ -22,15 +22,16 @@ constexpr int64_t kFilesPerLoop = 2;
 // A storage backend's files other than its tables: logs, manifests, folders.
 constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
-// Outgoing connections to other nodes. The transport limits the incoming ones.
+// Descriptors for outgoing connections to other nodes. The transport has its own limit on incoming
+// connections.
 constexpr int64_t kToPeers = 32;
-// Connections to other shards may use 1/32 of the open file limit, and so may connections from
-// them.
+// Outgoing and incoming connections between shards may each use 1/32 of the open file limit.
 constexpr int64_t kFilesPerCallLink = 32;
 // Descriptors for tracing: connections to the collector, DNS lookups and certificate files.
 constexpr int64_t kForTracing = 12;
 
-// Returns the hard limit of open files, up to which the process may raise its own limit.
+// Returns the hard limit on open files, which is the highest value that the process can raise its
+// soft limit to.
 int64_t HardLimit() {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return 1024;
@@ -38,7 +39,7 @@ int64_t HardLimit() {
   return static_cast<int64_t>(std::min(limit.rlim_max, kMost));
 }
 
-// Tries to raise the limit of open files, and returns true if it is now at least `wanted`.
+// Tries to raise the open file limit, and returns true if it is now at least `wanted`.
 bool RaiseLimit(int64_t wanted) {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return false;
@@ -48,8 +49,8 @@ bool RaiseLimit(int64_t wanted) {
   return setrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur >= files;
 }
 
-// Returns the descriptors that TLS needs beyond maxclients: those of its loops, of handshakes on
-// the raft port, and of the HTTPS gateway.
+// Returns how many descriptors TLS needs in addition to maxclients: for the TLS event loops, for
+// handshakes on the Raft port, and for the HTTPS gateway.
 int64_t TlsDescriptors(const ServerOptions& options) {
   constexpr int64_t kLoops = 4;
   int64_t count = kLoops * kFilesPerLoop;
@@ -82,8 +83,8 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   }
   if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
   if (options->engine.log_engine != "memory") {
-    // The log, the state and, in a cluster, an incoming snapshot each have a backend. Together they
-    // get at most half of the limit.
+    // There is one storage backend for the log, one for the state and, in a cluster, one for an
+    // incoming snapshot. Together they get at most half of the open file limit.
     const int64_t backends = options->cluster ? 3 : 2;
     const int64_t tables =
         std::min<int64_t>(options->engine.max_open_files, limit / 2 / backends - kBackendFiles);

@@ -10,13 +10,13 @@
 
 namespace kiwi::server {
 
-// Raises the limit of open files as far as maxclients needs. If the system does not allow that,
-// lowers maxclients and the open files of each storage backend as little as possible. Returns
+// Raises the open file limit as far as maxclients requires. If the system does not allow that,
+// lowers maxclients and each storage backend's open file budget by as little as possible. Returns
 // kConfig if too few clients would fit.
 Status ReserveDescriptors(config::Config* config, ServerOptions* options);
 
-// Tries to raise the limit of open files to `reserved + wanted`, and returns how many of the wanted
-// clients fit.
+// Tries to raise the open file limit to `reserved + wanted`, and returns how many of the `wanted`
+// clients fit within the resulting limit.
 int64_t ClientsThatFit(int64_t wanted, int64_t reserved);
 
 }  // namespace kiwi::server

@@ -21,8 +21,8 @@
 namespace kiwi::server {
 namespace {
 
-// Stops the whole process for `ms`, as an overloaded machine would. A stopped process cannot wake
-// itself, so a child does.
+// Stops the whole process for `ms`, to simulate an overloaded machine. A stopped process cannot
+// wake itself, so a forked child wakes it.
 Status PauseProcess(int64_t ms) {
   const pid_t self = getpid();
   const timespec pause{.tv_sec = ms / 1000, .tv_nsec = ms % 1000 * 1'000'000};
@@ -104,7 +104,7 @@ Result<uint64_t> Faults::Inject(const FaultOrder& given) {
   order.from = order.to = options_.node;
   const uint64_t id = links_.TakeId();
   if (order.kind == "crash" || order.kind == "pause") {
-    LogBegin(id, order);  // Log first, because a dead or stopped process cannot.
+    LogBegin(id, order);  // Log first, because the fault may kill or stop this process.
     if (order.kind == "crash") Crash();
     const Status paused = PauseProcess(order.amount);
     LogEnd(id, order);
@@ -335,8 +335,8 @@ bool NodeArg(std::string_view text, uint64_t* id) {
   return true;
 }
 
-// Parses the amount or the option at `*at`, and advances `*at` past it. Returns false if it is
-// invalid.
+// Parses the argument at `*at`, which is either the fault's amount or an option, and advances `*at`
+// past it. Returns false if the argument is invalid.
 bool ParseWord(Args args, const FaultKind& kind, size_t* at, server::FaultOrder* order) {
   const auto amount = [&](std::string_view text) {
     return !kind.unit.empty() && ParseInt64(text, &order->amount) && order->amount >= kind.min &&

@@ -23,8 +23,9 @@ struct FaultOptions {
   std::string file_layer;
   std::string boot_id;
   bool poison = false;
-  int probability_percent = 0;                  // The default probability of link faults.
-  std::map<std::string, int64_t> amounts = {};  // The default amount of each fault.
+  int probability_percent = 0;  // The default probability of link faults.
+  // The default FaultOrder::amount for each kind of fault.
+  std::map<std::string, int64_t> amounts = {};
 };
 
 config::Rows FaultRows(FaultOptions& o);
@@ -38,7 +39,7 @@ struct FaultOrder {
   uint64_t to = 0;
   double probability = 1.0;  // The chance that a link fault hits a message.
   int64_t amount = 0;        // In the kind's unit: milliseconds, percent or bytes.
-  bool names_all = false;    // An end of the link was given as "*".
+  bool names_all = false;    // True if FROM or TO was given as "*".
 };
 
 struct ActiveFault {
@@ -60,8 +61,9 @@ class Faults {
   int64_t DefaultAmount(std::string_view kind) const;
   double DefaultProbability() const { return options_.probability_percent / 100.0; }
   // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault
-  // needs the FaultInjectionFs, kBusy if too many are active, and kInvalidArgument for a link
-  // between other nodes. "pause" returns once the process runs again; "crash" never returns.
+  // needs a FaultInjectionFs and there is none, kBusy if too many faults are active, and
+  // kInvalidArgument for a link between two other nodes. For "pause", returns once the process
+  // resumes; for "crash", never returns.
   Result<uint64_t> Inject(const FaultOrder& given);
   // Calls storage::FileFaults::Set for FAULT.DISK. Returns kUnavailable without a FaultInjectionFs.
   Status SetDisk(std::string_view fault, std::string_view value);
@@ -69,14 +71,14 @@ class Faults {
   std::vector<ActiveFault> List() const;
   // Ends one fault. Returns false if there is no such fault.
   bool Clear(uint64_t id);
-  // Ends all faults, including those of FAULT.DISK. Returns how many it has ended, not counting
-  // those of FAULT.DISK.
+  // Ends all faults, including those set by FAULT.DISK. Returns the number of faults ended, not
+  // counting the FAULT.DISK ones.
   size_t ClearAll();
 
  private:
   struct Entry {
     ActiveFault fault;
-    bool link = false;  // links_ has a rule with the same id.
+    bool link = false;  // True for a link fault, which has a rule with the same id in links_.
   };
 
   Result<uint64_t> InjectLink(const FaultOrder& order, fault::LinkFaultKind kind)

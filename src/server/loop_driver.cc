@@ -53,7 +53,8 @@ bool LoopDriver::Drain(net::Loop& loop) {
   connection::PushQueue::Wake();
   pubsub_->TellChanges();
   const bool work_left = channel_->total_depth() > channel_->worker_only_depth();
-  if (task != nullptr && work_left) channel_->WakeWorkers(1);  // The loop is falling behind.
+  // The loop is falling behind, so wake a worker to help.
+  if (task != nullptr && work_left) channel_->WakeWorkers(1);
   return work_left;
 }
 

@@ -60,8 +60,8 @@ std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
   if (is_set("tls-client-cert-file") && !is_set("tls-client-key-file")) {
     return missing("tls-client-key-file", "tls-client-cert-file");
   }
-  // These options turn TLS on. The flag is true if the option makes Kiwi verify peers'
-  // certificates.
+  // The options that enable TLS, each paired with whether it makes Kiwi verify the other side's
+  // certificate.
   const std::pair<std::string_view, bool> uses[] = {
       {"tls-port", is_set("tls-auth-clients")},
       {"network.sentinel-tls-port", is_set("tls-auth-clients")},
@@ -124,7 +124,7 @@ Result<std::vector<std::string>> ListenAddresses(const Config& config) {
   return addresses;
 }
 
-// Returns 0 if this user may write to the path, or may create it. Otherwise returns an errno.
+// Returns 0 if the process may write to the path or create it. Otherwise returns an errno value.
 int WriteAccessError(std::string path) {
   while (access(path.c_str(), W_OK) != 0) {
     if (errno != ENOENT || path == ".") return errno;
@@ -157,8 +157,8 @@ Status ChangePorts(const Config& config, Components* parts) {
             "the other nodes send clients to the old port; change it in the configuration file and "
             "restart this node"};
   }
-  // If the TLS port is being closed, do that first, because the plain port may be moving to its
-  // number.
+  // If the TLS port is being closed, close it first, because the plain port may be taking over its
+  // port number.
   std::array kinds = {PortKind::kPlain, PortKind::kTls};
   if (ports[PortKind::kTls] == 0) std::swap(kinds[0], kinds[1]);
   for (const PortKind kind : kinds) {
@@ -333,7 +333,8 @@ void BindSettings(Config* config, Server* server) {
                  [parts](const auto& o) { parts->client_settings.SetOptions(o); });
   config->Follow(connection::PriorityRows, [parts](const auto& o) {
     parts->client_settings.SetDefaultPriorities(o);
-    parts->users.Touch();  // Sessions cache their user's priority.
+    // Make sessions reload their ACL user, because they cache its default priority.
+    parts->users.Touch();
   });
   config->OnChange(membership::MemberRows,
                    [parts](const auto& o) { parts->membership.SetOptions(o); });

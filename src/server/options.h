@@ -38,13 +38,14 @@ struct ServerOptions {
   // The address that the node announces to clients.
   membership::ClientAddress client_address;
   bool cluster_enabled = false;  // Followers redirect clients to the leader.
-  // The configured users. Users in the cluster's log take precedence.
+  // The ACL users from the configuration. ACL users in the cluster's log take precedence.
   acl::AclUserTable users;
   std::string renames;  // See commands::Renames.
   acl::AuditOptions audit;
   AcceptorOptions acceptor;
   PortNumbers ports;
-  // The certificates. All copies of the options share them, and they may change at run time.
+  // The TLS certificates, which may change at run time. All copies of ServerOptions share this
+  // store.
   std::shared_ptr<tls::Store> tls = std::make_shared<tls::Store>();
   sentinel::SentinelOptions sentinel;
   scheduler::ChannelOptions channel;
@@ -53,30 +54,31 @@ struct ServerOptions {
   monitoring::TracingOptions tracing;
   request::BreakerSettings breaker;
   connection::DebugAccess debug_access = connection::DebugAccess::kNo;
-  int64_t descriptors_reserved = 0;      // File descriptors that clients cannot use.
-  int64_t step_down_timeout_ms = 2'000;  // Time that a stopping leader waits for a successor.
+  int64_t descriptors_reserved = 0;  // File descriptors that clients cannot use.
+  // How long a leader that is shutting down waits for a successor.
+  int64_t step_down_timeout_ms = 2'000;
 };
 
-// The two functions of config::FeatureOptions. The first adds the option rows of all features, and
-// the second checks the rules that span several options.
+// The two callbacks of config::FeatureOptions. AddFeatureOptions adds every feature's options to
+// the table. FindFeatureConflict checks the rules that involve several options.
 void AddFeatureOptions(config::TableBuilder* table);
 std::optional<config::Conflict> FindFeatureConflict(std::span<const config::Value> values);
 
-// Builds the options that follow from the configured values alone, without reading any file.
+// Builds the ServerOptions from the configured values alone, without reading any file.
 ServerOptions MakeServerOptions(const config::Config& config);
-// Adds the node's id, its peers and, if raft.port is set, `cluster` to `options`. Returns kConfig
-// if the data directory belongs to another node.
+// Fills in the node's id and peers in `options`, and also `options->cluster` if raft.port is set.
+// Returns kConfig if the data directory belongs to another node.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
 // Calls MakeServerOptions and SetUpCluster, and checks the configured users, hosts, commands and
 // files. Writes no file.
 Result<ServerOptions> CheckedServerOptions(const config::Config& config);
 
-// Returns kConfig if this user may not write the data or the log files. Writes nothing.
+// Returns kConfig if the process lacks write permission for the data or log files. Writes nothing.
 Status CheckWriteAccess(const config::Config& config);
 // Creates the data folders. Returns kConfig if one is not writable.
 Status CheckFolders(const config::Config& config);
-// Loads the master keys for encryption at rest into `options`. Returns kConfig if their file or
-// command fails.
+// Loads the master keys for encryption at rest into `options`. Returns kConfig if the key file
+// cannot be read or the key command fails.
 Status LoadKeys(const config::Config& config, ServerOptions* options);
 // Calls membership::KeepHostName, unless raft.announce-host is set.
 void KeepHostName(const raft::Membership& stored, ServerOptions* options);

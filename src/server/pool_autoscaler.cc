@@ -71,7 +71,7 @@ void AddResizeStats(const std::deque<scheduler::ResizeRecord>& resizes, int64_t 
                                  [](const auto& resize) { return resize.reaction_ms > 0; });
                 if (last != resizes.rend()) samples.Add({}, last->reaction_ms);
               });
-  // The newest resize gets the number 0.
+  // List the resizes newest first, numbered from 0.
   constexpr size_t kResizesShown = 4;
   for (size_t i = 0; i < std::min(kResizesShown, resizes.size()); ++i) {
     const scheduler::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
@@ -200,7 +200,8 @@ scheduler::Observation PoolAutoscaler::Observe() {
     o.loop_delay_sum_us += delay_us;
     response_us = std::max(response_us, state.TakeResponseUs());
   });
-  // Without a new response, keep the last response time for as long as requests are in flight.
+  // If no batch has finished since the last sample, reuse the previous response time as long as
+  // requests are in flight.
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
@@ -208,8 +209,8 @@ scheduler::Observation PoolAutoscaler::Observe() {
   // others.
   o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
                                                              : sources_.channel->total_depth();
-  // No task finishes while the disk stalls or all workers run long commands. The duration of that
-  // stall then counts as the response time.
+  // Detect a stall, in which tasks are queued but none finishes, because the disk hangs or all
+  // workers are running long commands. The duration of the stall then counts as the response time.
   const uint64_t tasks_run = sources_.workers->tasks_run();
   if (o.storage_queued == 0 || tasks_run != tasks_run_) stuck_since_ms_ = o.now_ms;
   tasks_run_ = tasks_run;
@@ -340,7 +341,8 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
   scheduler::PoolScalerOptions& network = options.scaler.network;
   scheduler::PoolScalerOptions& storage = options.scaler.storage;
-  // More loops than cores gain nothing, so cap the maximum, but never below the configured minimum.
+  // Running more loops than cores gains nothing, so cap the maximum at the core count, but never
+  // below the configured minimum.
   network.max = std::max(network.min, std::min(network.max, net::AvailableCores()));
   network.cooldown_max_ms = std::max(network.cooldown_ms, network.cooldown_max_ms);
   storage.grow_sustain_ms = network.grow_sustain_ms;

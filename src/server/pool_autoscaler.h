@@ -74,7 +74,8 @@ class PoolAutoscaler {
   scheduler::Observation seen_ KIWI_GUARDED_BY(mu_);
   scheduler::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // The last response time.
-  uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // The workers' total at the last sample.
+  // The workers' total task count at the last sample.
+  uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;
   // The last time at which a task finished or the queue was empty.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;  // Declared last, because the thread uses the other fields.

@@ -47,9 +47,9 @@ int Fail(const Status& status) {
   return 1;
 }
 
-// Exits the process if the shutdown takes too long, for example because of an endless command or a
-// hung disk. That is safe, because acknowledged writes are in the log. Construct it before the
-// objects whose destructors may hang.
+// Forces the process to exit if the shutdown takes too long, for example because of an endless
+// command or a hung disk. This is safe, because all acknowledged writes are in the log. Construct
+// the ExitDeadline before any object whose destructor may hang, so that it outlives that object.
 class ExitDeadline {
  public:
   void Begin(int64_t ms) {
@@ -58,14 +58,14 @@ class ExitDeadline {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
   }
-  // Makes a forced exit use the exit code 0. Call it once the Raft log is closed cleanly, because
-  // the rest of the shutdown only frees memory.
+  // Sets the exit code of a forced exit to 0. Call this once the Raft log has been closed cleanly,
+  // because the rest of the shutdown only frees memory.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
   void Run(int64_t ms) {
     if (!thread_.Sleep(std::chrono::milliseconds(ms))) return;
-    alarm(1);  // Kills the process if writing the next line hangs too.
+    alarm(1);  // Kills the process if the log call below hangs too.
     KIWI_LOG(kWarn, "shutdown takes longer than {} ms, exiting with work unfinished", ms);
     FlushLog();
     _exit(exit_code_);
@@ -86,8 +86,9 @@ void OpenStandardDescriptors() {
 // Waits for a signal that stops or restarts the server, and returns it. While waiting, reloads
 // certificates that have changed.
 //
-// SIGHUP, and SIGUSR1 from another process, do not stop the server, because closed terminals and
-// log rotation send them. They are logged, which also creates the new log file after a rotation.
+// The server keeps running after SIGHUP, or after a SIGUSR1 sent by another process, because
+// closing a terminal or rotating logs sends these signals. It only logs them, which also creates
+// the new log file after a rotation.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -120,8 +121,9 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   return membership::NextStart{options.peers, options.engine.keys};
 }
 
-// Before a first start, logs a warning for each RDB file or AOF in the data directory or in the
-// working directory, which is where Redis keeps them by default. Kiwi does not load such files.
+// On the first start, warns about each Redis RDB or AOF file that it finds, because Kiwi does not
+// load them. Looks in the data directory and in the working directory, where Redis keeps them by
+// default.
 void WarnOfRedisFiles(const config::Config& config) {
   const std::string dir = *config.Find("dir");
   if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
@@ -183,10 +185,11 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   sigaddset(&signals, SIGTERM);
   sigaddset(&signals, SIGINT);
   sigaddset(&signals, SIGHUP);
-  sigaddset(&signals, SIGUSR1);  // The process sends it to itself to restart.
+  sigaddset(&signals, SIGUSR1);  // The process sends itself SIGUSR1 to request a restart.
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
   std::signal(SIGPIPE, SIG_IGN);
-  std::signal(SIGXFSZ, SIG_IGN);  // A write beyond `ulimit -f` then fails with an error.
+  // Makes a write beyond `ulimit -f` return an error instead of killing the process.
+  std::signal(SIGXFSZ, SIG_IGN);
 
   Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
   if (!loaded.ok()) return Fail(loaded.status());
@@ -254,7 +257,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 
   const int received = WaitForEnd(signals, options.tls.get());
   KIWI_LOG(kInfo, "shutting down signal={}", received);
-  // A restart has no deadline, because a forced exit would leave the server down.
+  // Set the exit deadline only for a shutdown. During a restart, a forced exit would leave the
+  // server down.
   if (received != SIGUSR1) {
     parts.engine->applier().watch().CancelRestart();
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
@@ -276,7 +280,8 @@ int Main(std::span<char*> argv) {
   InstallTables();
   const std::vector<std::string> args(argv.begin(), argv.end());
   OverwriteArguments(argv, config::MaskSecrets(args));
-  // Make all new files private. Only a umask also covers the files that the storage engines create.
+  // Make all new files accessible only to their owner. Use the umask, because nothing else also
+  // covers the files that the storage engines create.
   umask(S_IRWXG | S_IRWXO);
   OpenStandardDescriptors();
   Result<config::CommandLine> line = config::ParseCommandLine(args);

@@ -1,5 +1,5 @@
-// The life of the kiwi-server process. It is a part of the library, and not of main.cc, so that the
-// build parses the headers of all components only once.
+// The main function of kiwi-server. It lives in the library rather than in main.cc, so that the
+// build has to parse the headers of all components only once.
 #pragma once
 
 #include <span>

@@ -32,9 +32,9 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
   return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
 }
 
-// After stepping down, keeps redirecting clients until they go quiet, for at most a second. Cluster
-// clients learn of a new leader only through MOVED, and report an error for any command that a
-// closed connection leaves unanswered.
+// Called after stepping down as leader. Keeps redirecting clients until they stop sending, for at
+// most a second. This is needed because Redis Cluster clients learn of a new leader only through
+// MOVED, and report an error if the connection closes with a command unanswered.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
@@ -70,9 +70,9 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // The user has changed, so close its connections whose login has not yet been confirmed against
-    // the cluster's current users. A subscriber may never send another command to trigger that
-    // check.
+    // The ACL user has changed, so close those of its connections whose login has not been
+    // confirmed against the cluster's current ACL users. The check cannot wait for their next
+    // command, because a subscriber may never send one.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);
@@ -132,8 +132,8 @@ Status Server::StartComponents() {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
   KIWI_RETURN_IF_ERROR(parts_.cluster_config.Prepare());
-  // Start the span exporter before the log is replayed, or the replay would write log lines for
-  // each sampled request.
+  // Start the span exporter before replaying the Raft log. Otherwise the replay would trace each
+  // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
   if (parts_.path.admission.lacks_shard_options()) {
@@ -178,7 +178,7 @@ void Server::Stop() {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   if (parts_.cluster) parts_.cluster->Stop();
-  // Stopping the node fails the remaining requests, which nothing else would answer.
+  // Stopping the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Stop();
   parts_.engine->StopScrubber();
   parts_.workers.Stop();

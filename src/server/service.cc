@@ -23,7 +23,8 @@
 namespace kiwi::server {
 namespace {
 
-// Set after daemonizing, so that a server that restarts itself does not fork again.
+// An environment variable that is set after daemonizing, so that the server does not fork again
+// when it restarts itself.
 constexpr const char* kDetachedVariable = "_KIWI_DETACHED";
 
 Status SystemError(const std::string& what) {
@@ -118,8 +119,8 @@ void Service::WritePidFile() {
   }
 }
 
-// Detaches from the terminal, and lets the parent exit. The terminal stays attached until now so
-// that it shows startup errors.
+// Detaches from the terminal, and lets the parent exit. Detaching is delayed until this point so
+// that startup errors appear on the terminal.
 void Service::ReleaseParent() {
   if (const int null = open("/dev/null", O_WRONLY | O_CLOEXEC); null >= 0) {
     dup2(null, STDOUT_FILENO);

@@ -23,7 +23,7 @@ struct ServiceOptions {
   LogFormat log_format = LogFormat::kText;
   std::string log_file;
 
-  // Returns the options of the logger. Requires that FindConflict has accepted these options.
+  // Returns the logger's options. The options must already have passed FindConflict.
   LogOptions log() const;
 };
 
@@ -38,11 +38,12 @@ class Service {
   Service(const Service&) = delete;
   Service& operator=(const Service&) = delete;
 
-  // Returns kConfig if unixsocketgroup names no group.
+  // Returns kConfig if the group named by unixsocketgroup does not exist.
   static Status Check(const config::Config& config);
 
-  // Forks if the server is to run in the background. Only the child returns; the parent exits with
-  // 0 once the child is ready, or with 1 if it fails. Call it before any thread starts.
+  // Forks if the server is configured to run in the background. Only the child returns. The parent
+  // exits with 0 once the child is ready, or with 1 if the child fails. Call this before any thread
+  // starts.
   Status Detach();
   // Returns true if the server reports its state to systemd.
   static bool IsSupervised(const config::Config& config);
@@ -62,8 +63,8 @@ class Service {
   int parent_pipe_ = -1;
 };
 
-// Returns the text of the standard input, and replaces the descriptor with an in-memory copy, so
-// that the server can read it again when it restarts itself.
+// Reads all of standard input and returns it. Also replaces the descriptor with an in-memory copy,
+// so that the server can read the same text again after restarting itself.
 Result<std::string> ReadStandardInput();
 
 }  // namespace kiwi::server

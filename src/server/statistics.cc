@@ -1,4 +1,4 @@
-// Lists the statistics of all features, and adds those of the process and its ports.
+// Collects the statistics of all features, and adds statistics about the process and its ports.
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
 #include <sys/resource.h>
@@ -140,7 +140,7 @@ void AddSocketStats(Components& parts, metrics::Report& out) {
 
 // --- settings and faults ---
 
-// Returns one line with the problems of this node that need an operator.
+// Returns a one-line summary of this node's problems that need an operator's attention.
 std::string Warnings(Components& parts) {
   std::vector<std::string> warnings;
   if (const std::string fault = parts.backups.key_watch.fault(); !fault.empty()) {
@@ -184,7 +184,7 @@ void AddSettingsStats(Components& parts, metrics::Report& out) {
 
 }  // namespace
 
-// The order of the calls is the order of the fields within each section of INFO.
+// The order of these calls determines the order of the fields within each INFO section.
 void Components::AddStats(metrics::Report& out) {
   AddProcessStats(*this, out);
   AddCpuStats(out);

@@ -8,8 +8,8 @@
 
 namespace kiwi::commands {
 
-// ROW(Name) stands for the function NameCommands(), which the family's file defines. COMMAND LIST
-// replies in this order.
+// The command families. ROW(Name) refers to the function NameCommands(), which is defined in that
+// family's source file. COMMAND LIST lists the commands in this order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \
   ROW(Hash)                \

@@ -1,7 +1,7 @@
 // The command table and the option table are defined in the lower layers (commands and config), but
-// every feature contributes rows to them. Only this folder may include all features, so it passes
-// the rows down. That keeps the libraries free of cycles without any registration in static
-// initializers.
+// every feature contributes rows to them. src/server is the only folder that may include every
+// feature's headers, so it collects the rows and passes them down. This avoids both dependency
+// cycles between the libraries and registration in static initializers.
 #pragma once
 
 namespace kiwi::server {

@@ -118,7 +118,8 @@ LinkVerdict LinkFaults::Evaluate(uint64_t from, uint64_t to, std::string_view wh
                                     static_cast<uint64_t>(std::max<int64_t>(1, rule.delay_ms))));
         break;
     }
-    // Delays would flood the log, so they are only counted.
+    // Do not record delays as events, because they would flood the event log. They are only
+    // counted.
     if (rule.kind != LinkFaultKind::kDelay) {
       RecordLocked(affected_, std::string(LinkFaultKindName(rule.kind)) + " " + std::string(what),
                    from, to);

@@ -1,9 +1,9 @@
 // Injects faults into the links between nodes: delays, losses, duplicates, reordering and
-// partitions. FAULT.* commands add rules, and the transport consults them for every message.
-// Without rules, a check costs one load.
+// partitions. FAULT.* commands add rules, and the transport consults them for every message. While
+// there are no rules, that check costs one atomic load.
 //
-// A rule names a direction, and may be installed on the sender, on the receiver, or on both. With
-// both, each side applies the probability independently.
+// A rule applies to one direction of a link, and may be installed on the sender, on the receiver,
+// or on both. If it is installed on both, each side applies the probability independently.
 #pragma once
 
 #include <atomic>
@@ -68,8 +68,8 @@ class LinkFaults {
   // Returns the last kEventsKept FAULT commands and the last kEventsKept affected messages, oldest
   // first. The two have separate limits, so that a flood of messages cannot push out the commands.
   std::vector<LinkFaultEvent> Events() const;
-  // TakeId and Record let other kinds of faults (crash, pause, …) share the rule ids and the event
-  // log.
+  // TakeId and Record let other kinds of faults (such as crashes and pauses) share the rule ids and
+  // the event log.
   uint64_t TakeId();
   void Record(std::string what, uint64_t from, uint64_t to);
 
@@ -79,7 +79,8 @@ class LinkFaults {
   // Returns true if a partition rule cuts this direction. Traffic other than Raft messages (service
   // requests and pings) is affected only by partitions and delays.
   bool Partitioned(uint64_t from, uint64_t to) const;
-  // Returns true if either direction is cut. A new connection needs both.
+  // Returns true if either direction is partitioned. A new connection needs both directions to
+  // work.
   bool Separated(uint64_t a, uint64_t b) const { return Partitioned(a, b) || Partitioned(b, a); }
   int64_t ServiceDelayMs(uint64_t from, uint64_t to);
 

@@ -39,7 +39,7 @@ struct LogLinear {
 
 // For percentiles: about 1 us to 1 s, with an error of at most 6 %, in 2.5 KiB.
 using FineBuckets = LogLinear<4, 10, 30>;
-// A smaller layout, for histograms that exist in large numbers: about 1 us to 17 s, with an error
+// A smaller bucket layout, for when many histograms are needed: about 1 us to 17 s, with an error
 // of at most 25 %, in 0.8 KiB.
 using CoarseBuckets = LogLinear<2, 10, 34>;
 
@@ -86,8 +86,8 @@ class HistogramSum {
   uint64_t sum_ns() const { return sum_ns_; }
   // Returns the upper bound of the bucket that holds the quantile `part` (0 to 1), or 0 if empty.
   uint64_t QuantileNs(double part) const;
-  // Returns the cumulative counts at the powers of two. The last bucket has no bound and is
-  // omitted.
+  // Returns the cumulative count at each power of two. The overflow bucket has no upper bound, and
+  // is omitted.
   std::vector<Bound> PowersOfTwo() const;
 
  private:

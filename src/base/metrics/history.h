@@ -1,4 +1,4 @@
-// Keeps the recent values of a few key figures, for INFO history and RAFT.STATUS HISTORY.
+// Keeps recent samples of a few important metrics, for INFO history and RAFT.STATUS HISTORY.
 #pragma once
 
 #include <algorithm>

@@ -39,7 +39,7 @@ Sections InfoSectionNamed(std::string_view name) {
 
 std::string FormatDecimal(double value, int digits) {
   if (!std::isfinite(value)) value = 0;
-  char buffer[340 + 32];  // The longest double in fixed notation, and its fraction.
+  char buffer[340 + 32];  // Large enough for any double in fixed notation, including the decimals.
   const auto result =
       std::to_chars(buffer, buffer + sizeof(buffer), value, std::chars_format::fixed, digits);
   return std::string(buffer, result.ptr);

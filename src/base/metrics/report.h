@@ -55,7 +55,7 @@ enum Section : uint32_t {
   kInfoCluster = 1u << 12,
   kInfoKeyspace = 1u << 13,
   kInfoRuntime = 1u << 14,
-  kInfoRaft = 1u << 15,  // Also RAFT.STATUS. INFO puts "raft_" before each name.
+  kInfoRaft = 1u << 15,  // Also shown by RAFT.STATUS. INFO prefixes each field name with "raft_".
   kInfoHistory = 1u << 16,
   kInfoSentinel = 1u << 17,  // Only on the Sentinel port.
   kPageRuntime = 1u << 18,
@@ -104,7 +104,7 @@ class Value {
   int digits_ = 0;
   int64_t integer_ = 0;
   double decimal_ = 0;
-  std::string text_;  // The text, or the suffix of a decimal.
+  std::string text_;  // The value of a kText, or the suffix (such as "%") of a kDecimal.
 };
 
 struct Field {
@@ -126,7 +126,7 @@ struct Metric {
 using Label = std::pair<std::string_view, std::string_view>;
 using Labels = std::initializer_list<Label>;
 
-// The values that the counters of INFO had at the last CONFIG RESETSTAT, by name.
+// The value of each INFO counter at the last CONFIG RESETSTAT, by field name.
 using Baselines = std::map<std::string, uint64_t, std::less<>>;
 
 // Not thread-safe.
@@ -145,7 +145,8 @@ class Report {
   // Returns the value of a field, which must exist.
   const Value& Get(Section section, std::string_view name) const;
   std::string InfoText() const;
-  // Returns Prometheus's text format 0.0.4. A family without samples still has its HELP and TYPE.
+  // Returns the metrics in the Prometheus text format 0.0.4. A family without samples still gets
+  // its HELP and TYPE lines.
   std::string MetricsText() const;
 
  private:
@@ -156,11 +157,12 @@ class Report {
   const bool tls_;
   std::vector<std::vector<Field>> fields_;  // Indexed by the position of the Section's bit.
   std::vector<prometheus::MetricFamily> families_;
-  std::shared_ptr<const Baselines> baselines_;  // Null before the first reset.
-  Baselines* new_baselines_ = nullptr;          // Null except during a reset.
+  std::shared_ptr<const Baselines> baselines_;  // Null before the first CONFIG RESETSTAT.
+  // Receives the new baselines during CONFIG RESETSTAT; otherwise null.
+  Baselines* new_baselines_ = nullptr;
 };
 
-// Receives the samples of one family.
+// Receives the samples of one Prometheus metric family.
 class Samples {
  public:
   struct Bucket {
@@ -186,13 +188,13 @@ class Samples {
   const double scale_;
 };
 
-// Adds rows to a report, which must outlive this object. A `name` parameter always names an INFO
-// field.
+// Adds rows to a report, which must outlive this object. In all methods, `name` is the name of the
+// INFO field.
 class Rows {
  public:
   using Getter = FunctionRef<void(Samples&)>;
 
-  // `where` holds at most one INFO section and one page.
+  // `where` says where the rows appear: in at most one INFO section and at most one metrics page.
   Rows(Report& report, Sections where) : report_(report), where_(where & report.wanted_) {}
 
   explicit operator bool() const { return where_ != 0; }
@@ -201,15 +203,16 @@ class Rows {
 
   // Returns a copy that adds a label to every sample, and puts `prefix` before every field name.
   Rows With(std::string_view label, const Value& value, std::string_view prefix = "") const;
-  // Returns a copy. If `present` is false, the copy declares its metric families, but adds no
-  // samples or fields.
+  // Returns a copy for statistics that may not apply. If `present` is false, the copy declares its
+  // metric families, but adds no samples or INFO fields.
   Rows If(bool present) const;
 
   // --- INFO only ---
   void Field(std::string_view name, Value value) const;
   // Adds the fields `name` and `name`_human.
   void Bytes(std::string_view name, uint64_t bytes) const;
-  // Fields that exist only because Redis's tools expect them, and that never change.
+  // Constant and Zeros add fields that never change, and exist only because Redis tools expect
+  // them.
   void Constant(std::string_view name, Value value) const { Field(name, std::move(value)); }
   void Zeros(std::initializer_list<std::string_view> names) const;
 
@@ -224,8 +227,8 @@ class Rows {
   void Gauge(const Metric& metric, const Value& value) const;
   void Counter(const Metric& metric, const Value& value) const;
   void Histogram(const Metric& metric, const HistogramSum& sum) const;
-  // Add a metric family with any number of samples. `get` is called only during a scrape, and must
-  // not add rows.
+  // These three add a metric family with any number of samples. `get` is called only during a
+  // scrape, and must not add rows.
   void Gauges(const Metric& metric, Getter get) const;
   void Counters(const Metric& metric, Getter get) const;
   void Histograms(const Metric& metric, Getter get) const;

@@ -21,8 +21,8 @@ inline void Bump(std::atomic<uint64_t>& value, uint64_t n) {
   value.store(value.load(std::memory_order_relaxed) + n, std::memory_order_relaxed);
 }
 
-// Thread-safe. A thread caches only one block per Block type, so Local takes a lock whenever the
-// thread alternates between two ThreadBlocks of the same type.
+// Thread-safe. Each thread caches only one block per Block type. So if a thread alternates between
+// two ThreadBlocks of the same type, every switch makes Local take a lock.
 template <typename Block>
 class ThreadBlocks {
  public:
@@ -34,8 +34,8 @@ class ThreadBlocks {
 
   // Returns the calling thread's block, which is valid until the thread or this object ends.
   Block& Local() {
-    // `held` duplicates the Lease's block pointer, because each access to a thread_local with a
-    // destructor, such as Lease, costs a function call.
+    // Cache the Lease's block pointer in `held`. Lease has a destructor, and each access to such a
+    // thread_local costs a function call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
       held = {id_, Lease::OfThread().Take(shared_)};
@@ -96,7 +96,8 @@ class ThreadBlocks {
     return next.fetch_add(1);
   }
 
-  const uint64_t id_;  // Distinguishes instances that reuse an address.
+  // A unique id, because a later instance may be allocated at the same address.
+  const uint64_t id_;
   const std::shared_ptr<Shared> shared_;
 };
 

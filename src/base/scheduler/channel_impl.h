@@ -1,4 +1,5 @@
-// Internals of PriorityChannel: the queue of one level, and the gate at which idle workers sleep.
+// Internals of PriorityChannel: the queue for one priority level (TaskQueue), and the mechanism
+// that puts idle workers to sleep (SleepGate).
 #pragma once
 
 #include <concurrentqueue.h>
@@ -32,20 +33,20 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    // How many tasks from TryPushBehindFast this pop has moved to the workers' lane. The caller
-    // must wake workers to run them.
+    // The number of tasks, queued by TryPushBehindFast, that this pop has moved to the worker-only
+    // lane. The caller must wake workers to run them.
     int moved = 0;
   };
 
   // Queues the task. Returns false if the queue is full or other tasks are waiting for space.
   bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
-  // Queues a worker-only task in the FIFO of the fast (kAny) tasks, so that it cannot overtake
-  // them. The TryPop that reaches it moves it to the workers' FIFO. Returns false if no fast task
-  // is queued or the level is full.
+  // Queues a worker-only task in the fast (kAny) lane, so that it cannot overtake the fast tasks.
+  // When TryPop reaches the task, it moves the task to the worker-only lane. Returns false if no
+  // fast task is queued or the level is full.
   bool TryPushBehindFast(Task* task) {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
-  // Puts a task that TryPush has refused on the waiting list. The caller must then call Admit,
+  // Puts a task on the waiting list after TryPush has refused it. The caller must then call Admit,
   // because a consumer may have freed a slot in the meantime.
   WaitId Wait(Task* task, Affinity affinity) {
     WriterLock lock(mu_);
@@ -63,8 +64,8 @@ class TaskQueue {
     EndWait(found);
     return true;
   }
-  // Returns the oldest task of this affinity, or null. If it returns a task, the caller must call
-  // Admit.
+  // Pops the oldest task with this affinity; the result's task is null if there is none. After
+  // popping a task, the caller must call Admit.
   Popped TryPop(Affinity affinity) {
     Lane& lane = LaneOf(affinity);
     Popped popped;
@@ -80,9 +81,9 @@ class TaskQueue {
     }
     return popped;
   }
-  // Moves waiting tasks into the queue, oldest first, until it is full. A task never keeps waiting
-  // while there is space: `popped` and `has_waiting_` are seq_cst, so either a consumer sees the
-  // waiting task or its producer sees the free slot.
+  // Moves tasks from the waiting list into the queue, oldest first, until the queue is full. No
+  // task can be left waiting while there is space: `popped` and `has_waiting_` are seq_cst, so
+  // either a consumer sees the waiting task, or the task's producer sees the free slot.
   Admitted Admit() {
     Admitted admitted;
     if (!has_waiting_.load(std::memory_order_seq_cst)) [[likely]]
@@ -125,8 +126,9 @@ class TaskQueue {
     Task* task = nullptr;
     Affinity affinity = Affinity::kAny;
   };
-  // The FIFO of one Affinity. ConcurrentQueue keeps the order only per producer, so all threads
-  // share one producer token. The counters of producers and consumers are on separate cache lines.
+  // The FIFO for one Affinity. ConcurrentQueue preserves order only per producer, so all threads
+  // share one producer token. `pushed` and `popped` are on separate cache lines, to avoid false
+  // sharing between producers and consumers.
   struct Lane {
     alignas(64) std::atomic<uint64_t> pushed{0};
     alignas(64) std::atomic<uint64_t> popped{0};
@@ -148,8 +150,8 @@ class TaskQueue {
     KIWI_CHECK(lane.queue.enqueue(lane.producer, entry), "out of memory");
     lane.pushed.fetch_add(1, std::memory_order_seq_cst);  // SleepGate::Wake needs seq_cst.
   }
-  // Moves a task from TryPushBehindFast to the worker-only lane. It keeps counting toward the
-  // level's capacity.
+  // Moves a task that was queued by TryPushBehindFast to the worker-only lane. The task still
+  // counts toward the level's capacity.
   void MoveToOwnLane(Entry entry, Lane& from) KIWI_EXCLUDES(mu_) {
     WriterLock lock(mu_);
     Enqueue(entry, entry.affinity);
@@ -169,12 +171,14 @@ class TaskQueue {
   std::atomic<uint64_t> refused_{0};
   alignas(64) mutable SharedMutex mu_;  // Unlike Mutex, spins before it sleeps.
   size_t capacity_ KIWI_GUARDED_BY(mu_) = SIZE_MAX;
-  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // Tasks that MoveToOwnLane has counted twice.
+  // Tasks moved by MoveToOwnLane. They appear in the counters of both lanes.
+  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;
   Waiters waiting_ KIWI_GUARDED_BY(mu_);
 };
 
-// Lets workers sleep while there is nothing to do. A wake-up costs one atomic load while nobody
-// sleeps, and is never lost, even between a worker's last check and its sleep.
+// Lets workers sleep while there is nothing to do. While no worker is asleep, a wake-up costs one
+// atomic load. Wake-ups are never lost, even if one arrives between a worker's last check for work
+// and its going to sleep.
 //
 // Thread-safe.
 class SleepGate {
@@ -183,9 +187,9 @@ class SleepGate {
   // first publish its work with a seq_cst operation.
   void Wake(int n);
 
-  // Sleeps until Wake is called, for at most timeout_ms. Calls `has_work` after incrementing
-  // waiting_, so no task is missed: either `has_work` sees it, or its producer sees this thread
-  // waiting and wakes it.
+  // Sleeps until Wake is called, for at most timeout_ms. No task can be missed, because `has_work`
+  // is called after waiting_ is incremented: either `has_work` sees the task, or the task's
+  // producer sees this thread waiting and wakes it.
   template <typename HasWork>
   void Sleep(int timeout_ms, HasWork has_work) {
     waiting_.fetch_add(1, std::memory_order_seq_cst);
@@ -223,8 +227,8 @@ inline void SleepGate::Wake(int n) {
     ++wakeups_;
     wakeup_granted_.NotifyOne();
   }
-  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForToken checks it under
-  // the mutex.
+  // Set pending_ in case a thread has entered Sleep but has not blocked yet. WaitForToken checks
+  // the flag under the mutex.
   if (n > 0) pending_.store(true, std::memory_order_seq_cst);
 }
 

@@ -108,8 +108,8 @@ void CircuitBreaker::Evaluate() {
     const BreakerCounts own = Sum(l, level.count_from);
     if (ExceedsThreshold(own)) Open(l, BreakerCause::kFailures, own);
   }
-  // Now test each level together with the levels above it. Their successes count too; otherwise a
-  // few failures on a busy level would open an idle level below it.
+  // Now test each level's counts combined with those of the higher levels. Include the higher
+  // levels' successes; otherwise a few failures on a busy level would open an idle level below it.
   for (size_t l = kPriorityCount; --l > kHighest;) {
     BreakerCounts sum;
     for (size_t above = l; above >= kHighest && levels_[l].state == BreakerState::kClosed;

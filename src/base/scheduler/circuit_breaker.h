@@ -34,13 +34,13 @@ std::string_view BreakerStateName(BreakerState state);
 
 enum class FailureKind : uint8_t {
   kStorage,  // The log could not store the write.
-  kTimeout,  // no reply in time
-  kQueue,    // not executed in time
+  kTimeout,  // The request got no reply in time.
+  kQueue,    // The request was not executed in time.
 };
 inline constexpr size_t kFailureKinds = 3;
 std::string_view FailureKindName(FailureKind kind);
 
-// Finished requests of one level.
+// Counts of the finished requests at one priority level.
 struct BreakerCounts {
   uint64_t succeeded = 0;
   std::array<uint64_t, kFailureKinds> failures = {};  // by FailureKind
@@ -67,7 +67,8 @@ struct BreakerTransition {
   BreakerState from = BreakerState::kClosed;
   BreakerState to = BreakerState::kClosed;
   BreakerCause cause = BreakerCause::kFailures;
-  // The counts in the window that caused the change, or 0 if the change had another cause.
+  // If the failure rate caused the change, the request and failure counts in the sliding window;
+  // otherwise 0.
   uint64_t requests = 0;
   uint64_t failures = 0;
 };
@@ -78,7 +79,7 @@ class CircuitBreaker {
   enum class Verdict : uint8_t { kAdmitted, kProbe, kRefused };
   struct Admission {
     Verdict verdict = Verdict::kAdmitted;
-    uint64_t probe = 0;  // for kProbe: pass it to EndProbe; never 0
+    uint64_t probe = 0;  // With kProbe, a non-zero id that the caller must pass to EndProbe.
   };
   enum class ProbeResult : uint8_t {
     kSucceeded,
@@ -123,8 +124,9 @@ class CircuitBreaker {
   struct Level {
     BreakerState state = BreakerState::kClosed;
     int64_t open_until_ms = 0;
-    int64_t count_from = 0;  // first bucket after the level last closed
-    uint64_t probe = 0;      // number of the current half-open period
+    // The first bucket that counts toward opening; it follows the level's last closing.
+    int64_t count_from = 0;
+    uint64_t probe = 0;  // number of the current half-open period
     uint64_t probes_out = 0;
     uint64_t probes_passed = 0;
     uint64_t opened = 0;

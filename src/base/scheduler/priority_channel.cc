@@ -31,8 +31,8 @@ struct PriorityChannel::Impl {
   SleepGate reserve_gate;
 
   void WakeForLevel(size_t level, int workers) {
-    // If no worker is asleep, they may all stay busy for a long time, so wake the reserve worker
-    // for an urgent task. A sleeping worker, once woken, either takes this task or wakes the
+    // If no worker is asleep, all workers may stay busy for a long time, so wake the reserve worker
+    // for an urgent task. Otherwise, the worker that wakes up either takes this task or wakes the
     // reserve worker itself (see TryPopForWorker).
     if (IsUrgent(level) && gate.waiting() == 0) reserve_gate.Wake(1);
     gate.Wake(workers);

@@ -19,15 +19,16 @@
 
 namespace kiwi::scheduler {
 
-// A unit of work, such as one connection's batch of requests. It belongs to the thread that pushed
-// it; the channel stores only the pointer. Run() is called exactly once per push, on the thread
-// that took the task.
+// A unit of work, such as one connection's batch of requests. The thread that pushes a task keeps
+// ownership of it; the channel stores only the pointer. Run() is called exactly once per push, on
+// the thread that pops the task.
 class Task {
  public:
   virtual ~Task() = default;
   virtual void Run() = 0;
-  // The channel calls these when the task finds its level full, and when it enters the level or is
-  // withdrawn. They run on any thread under the level's lock, and must not call the channel.
+  // The channel calls OnWaitBegins when the task has to wait because its level is full, and
+  // OnWaitEnds when the task enters the level or is withdrawn. Both may run on any thread, under
+  // the level's lock, and must not call the channel.
   virtual void OnWaitBegins() {}
   virtual void OnWaitEnds() {}
 };
@@ -42,7 +43,8 @@ enum class Affinity : uint8_t {
 };
 
 struct ChannelOptions {
-  // Maximum number of tasks per level, for both affinities together. Critical is never refused.
+  // The maximum number of queued tasks per level, counting both affinities. Critical tasks are
+  // never refused.
   std::array<size_t, kPriorityCount> capacity = {1 << 20, 1 << 14, 1 << 14, 1 << 14};
   bool weighted = false;                                   // If false, scheduling is strict.
   std::array<int, kPriorityCount> weights = {0, 3, 2, 1};  // Critical always runs first.
@@ -70,24 +72,24 @@ class PriorityChannel {
   // Queues the task like Push, but returns false if it would have to wait.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
   // Queues a kWorkerOnly task that becomes available only after the level's earlier kAny tasks have
-  // been popped. Returns false if there are none, or if the level is full. Only a net loop may call
-  // this, and it must then call TryPopInline as for a kAny task.
+  // been popped. Returns false if no kAny task is queued, or if the level is full. Only a net loop
+  // may call this, and the loop must then call TryPopInline, as it would after pushing a kAny task.
   bool TryPushBehindFast(Task* task, Priority priority);
   // Removes a task from the waiting list. Returns false if it has already entered its level, in
   // which case it will run or has run.
   bool Withdraw(WaitId wait_id, Priority priority);
 
   // Both return the next task, or null. TryPopInline is for net loops, and returns only kAny tasks.
-  // They may miss a task that is being pushed concurrently. In that case the pushing thread wakes a
-  // worker for it or, if it is a net loop, pops the task itself.
+  // Either may miss a task that is being pushed concurrently. That is harmless: the pushing thread
+  // then wakes a worker, or pops the task itself if the thread is a net loop.
   Task* TryPopForWorker();
   Task* TryPopInline();
-  // Returns the next task of a priority above `level`, or null, for a worker that interrupts a long
-  // task. With weighted scheduling, it returns only Critical tasks.
+  // Returns the next task with a priority above `level`, or null. A worker calls this to let more
+  // urgent work interrupt a long task. With weighted scheduling, only Critical tasks are returned.
   Task* TryPopAbove(Priority level);
 
-  // Returns the next task for the reserve worker, or null. Considers only kWorkerOnly tasks of
-  // Critical priority and, with strict scheduling, of High priority.
+  // Returns the next task for the reserve worker, or null. Only kWorkerOnly tasks qualify. They
+  // must have Critical priority or, with strict scheduling, Critical or High priority.
   Task* TryPopUrgent();
 
   // Sets the function that wakes a net loop when a kAny task leaves the waiting list. It may run on
@@ -97,11 +99,12 @@ class PriorityChannel {
   // Blocks a worker until it is woken, for at most timeout_ms. Wake-ups are never lost. Returns
   // immediately if kWorkerOnly tasks are queued.
   void WaitForWork(int timeout_ms);
-  // Like WaitForWork, but for the reserve worker. It is woken when an urgent task arrives and no
+  // Like WaitForWork, but for the reserve worker, which is woken when an urgent task arrives and no
   // regular worker is idle.
   void WaitForUrgentWork(int timeout_ms);
-  // Wakes up to n waiting workers. A push calls it for kWorkerOnly tasks. Producers call it for
-  // kAny tasks if inline execution is off or too slow. Costs one atomic load if nobody waits.
+  // Wakes up to n sleeping workers. Pushing a kWorkerOnly task does this automatically. For kAny
+  // tasks, producers must call it if inline execution is off or too slow. Costs one atomic load if
+  // no worker is asleep.
   void WakeWorkers(int n);
   void WakeReserve();
 

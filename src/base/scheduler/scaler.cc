@@ -9,8 +9,8 @@ namespace kiwi::scheduler {
 
 namespace {
 
-// A growth also succeeds if it lowers the load by this fraction, because the same work is then done
-// with less waiting.
+// Growing a pool also counts as a success if it lowers the load by this fraction, because the same
+// work is then done with less waiting.
 constexpr double kLoadRelief = 0.25;
 constexpr int kMaxPatience = 16;
 
@@ -53,7 +53,8 @@ void PoolScaler::Track(const PoolInput& in) {
     if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
   }
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
-  // No growth has undone the last shrink, so the next shrink needs only the normal waiting time.
+  // The pool has not had to grow again soon after its last shrink, so reset the wait before the
+  // next shrink to its normal length.
   if (last_shrink_ms_ >= 0 && in.now_ms - last_shrink_ms_ > ReversalWindowMs()) {
     last_shrink_ms_ = -1;
     shrink_patience_ = 1;
@@ -181,8 +182,8 @@ PoolInput Scaler::NetworkInput(const Observation& o) {
   in.pressure = PressureOf(
       std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
       queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
-  // Cap the delay, because an iteration that another process has preempted is long but says little
-  // about the load.
+  // Cap the delay, because an iteration that was preempted by another process takes long, but says
+  // little about the load.
   const double delay_sum_us =
       std::min(static_cast<double>(o.loop_delay_sum_us), high_us * o.network_threads);
   average_delay_sum_us_ += (delay_sum_us - average_delay_sum_us_) * kDelayWeight;

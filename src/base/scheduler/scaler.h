@@ -30,10 +30,13 @@ struct PoolScalerOptions {
   int64_t grow_sustain_ms = 50;
   // How long the load must stay low before the pool shrinks, and between two shrinks.
   int64_t shrink_sustain_ms = 2000;
-  // How long after a growth its effect is evaluated. The pool does not grow again until then.
+  // How long to wait after growing the pool before judging whether that helped. The pool does not
+  // grow again until then.
   int64_t evaluate_after_ms = 300;
-  double min_gain = 0.03;        // The relative gain in throughput that a growth must achieve.
-  int64_t cooldown_ms = 10'000;  // Pause after a failed growth; doubles up to cooldown_max_ms.
+  // Growing the pool counts as a success if throughput rises by at least this fraction.
+  double min_gain = 0.03;
+  // The pause after a failed growth. It doubles with each further failure, up to cooldown_max_ms.
+  int64_t cooldown_ms = 10'000;
   int64_t cooldown_max_ms = 160'000;
 };
 
@@ -60,15 +63,16 @@ struct ResizeRecord {
   ResizeCause cause = ResizeCause::kBounds;
   double throughput_before = 0;  // commands per second
   double throughput_after = -1;  // -1 if the change has not been evaluated.
-  // For a growth, an upper bound of the scaler's reaction time: the time since the last observation
-  // at which growing was not needed or not allowed.
+  // If the pool grew, an upper bound on the scaler's reaction time: the time since the last
+  // observation at which growing was not needed or not allowed.
   int64_t reaction_ms = 0;
 };
 
 struct ResizeTotals {
   uint64_t grown = 0;
   uint64_t shrunk = 0;
-  uint64_t failed_growths = 0;  // reverted growths, which also count in `shrunk`
+  // Growths that did not help and were reverted. Each also counts in `shrunk`.
+  uint64_t failed_growths = 0;
 };
 
 // Not thread-safe.
@@ -78,7 +82,7 @@ class PoolScaler {
 
   // Returns the size that the pool should have.
   int Evaluate(const PoolInput& in);
-  // True between a growth and its evaluation.
+  // True while the pool has grown and the effect has not been evaluated yet.
   bool evaluating() const { return evaluating_; }
   bool WantsToGrow(const PoolInput& in) const;
   int64_t cooldown_until_ms() const { return cooldown_until_ms_; }
@@ -101,18 +105,19 @@ class PoolScaler {
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
   double ThroughputSinceMark(const PoolInput& in) const;
-  // Returns the time after a shrink within which a growth counts as undoing that shrink.
+  // If the pool grows within this time after shrinking, the shrink counts as premature.
   int64_t ReversalWindowMs() const;
 
   PoolScalerOptions options_;
   int64_t high_since_ms_ = -1;  // -1 while the load is not high.
-  int64_t calm_at_ms_ = -1;     // last observation at which no growth was pending
+  int64_t calm_at_ms_ = -1;     // When growing was last unnecessary or not allowed.
   int64_t low_since_ms_ = -1;
-  Mark mark_;  // the last resize, or the start of high load
+  Mark mark_;  // Set at each resize, and when a period of high load begins.
   bool evaluating_ = false;
   double load_before_ = 0;
   int64_t last_shrink_ms_ = -1;
-  int shrink_patience_ = 1;  // Multiplies shrink_sustain_ms.
+  // Multiplier for shrink_sustain_ms. Doubles whenever a shrink turns out to be premature.
+  int shrink_patience_ = 1;
   int64_t cooldown_until_ms_ = 0;
   int64_t next_cooldown_ms_ = 0;
   std::deque<ResizeRecord> history_;
@@ -131,11 +136,11 @@ struct ScalerOptions {
   PoolScalerOptions network = {.min = 1, .max = 4};
   PoolScalerOptions storage = {.min = 1, .max = 8};
 
-  // The network pool has two signals: the number of parsed commands that wait for the channel, and
-  // the delay of one loop iteration. The load is high if either is high, and low if both are low.
-  // To evaluate a growth, the signals are summed over all loops, because per-loop values fall with
-  // every growth. The pool may shrink if the same total delay, spread over fewer loops, would still
-  // be low.
+  // The network pool has two load signals: the number of parsed commands that are waiting for the
+  // channel, and the delay of one loop iteration. The load is high if either signal is high, and
+  // low if both are low. When judging whether a new loop has helped, the scaler sums the signals
+  // over all loops, because adding a loop always lowers the per-loop values. The pool may shrink if
+  // the same total delay, spread over fewer loops, would still be low.
   double network_queue_high = 256;
   double network_queue_low = 16;
   int64_t loop_delay_high_us = 2000;
@@ -148,8 +153,8 @@ struct ScalerOptions {
   int64_t response_high_us = 20'000;
   int64_t response_low_us = 5000;
 
-  // Backpressure events per second above which the network pool does not grow, and how long the
-  // pause lasts after the rate has dropped.
+  // The network pool stops growing while there are more than backpressure_rate_max backpressure
+  // events per second, and for backpressure_pause_ms afterwards.
   double backpressure_rate_max = 10;
   int64_t backpressure_pause_ms = 2000;
 };
@@ -158,8 +163,8 @@ struct Observation {
   int64_t now_ms = 0;  // monotonic
   int network_threads = 0;
   size_t network_queued = 0;
-  int64_t loop_delay_us = 0;      // slowest loop
-  int64_t loop_delay_sum_us = 0;  // sum over all loops
+  int64_t loop_delay_us = 0;      // The iteration delay of the slowest net loop.
+  int64_t loop_delay_sum_us = 0;  // The sum of the iteration delays of all net loops.
   int storage_threads = 0;
   size_t storage_queued = 0;
   int64_t response_us = 0;
@@ -198,7 +203,8 @@ class Scaler {
   ScalerOptions options_;
   PoolScaler network_;
   PoolScaler storage_;
-  std::deque<Sample> backpressure_;  // events of the last second
+  // Samples of the backpressure event counter over the last second.
+  std::deque<Sample> backpressure_;
   int64_t pause_until_ms_ = 0;
   double average_delay_sum_us_ = 0;
 };

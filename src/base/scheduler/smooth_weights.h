@@ -8,7 +8,7 @@
 
 namespace kiwi::scheduler {
 
-// Not thread-safe; each thread that takes tasks has its own.
+// Not thread-safe; each thread that pops tasks has its own instance.
 template <size_t N>
 class SmoothWeights {
  public:

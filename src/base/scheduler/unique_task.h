@@ -1,4 +1,5 @@
-// Runs a function through the priority channel, and merges repeated requests into one run.
+// A task that runs a function through the priority channel. Scheduling it repeatedly before it runs
+// results in only one run.
 #pragma once
 
 #include <atomic>
@@ -18,8 +19,8 @@ class UniqueTask final : public Task {
   // Queues the task and returns true. Returns false if the task has not been rearmed since it was
   // last queued.
   bool Schedule();
-  // Lets Schedule queue the task again. The body must call it once: at its start if no request may
-  // be lost, or at its end if runs must not overlap.
+  // Allows Schedule to queue the task again. The body must call this once: at its start if no
+  // Schedule call may be lost, or at its end if runs must not overlap.
   void Rearm() { scheduled_.store(false); }
   void Run() override { body_(*this); }
 

@@ -21,7 +21,7 @@ struct alignas(64) Worker {
   std::atomic<bool> busy{false};
   std::atomic<uint64_t> tasks{0};
   int64_t started_ns = 0;
-  bool finished = false;  // under the pool's mutex
+  bool finished = false;  // Guarded by the pool's mutex.
   std::thread thread;
 };
 
@@ -55,11 +55,12 @@ struct WorkerPool::Impl {
   PriorityChannel* const channel;
   const std::string name;
   std::atomic<int> wanted{0};
-  std::atomic<int> substitutes{0};  // In addition to `wanted`. Written under `mu`.
+  // Extra threads, beyond `wanted`, that stand in for workers in a LongWait. Written under `mu`.
+  std::atomic<int> substitutes{0};
   std::atomic<int> alive{0};
   std::atomic<bool> stopped{false};
 
-  Mutex resize_mu;  // one Resize or Stop at a time; taken before mu
+  Mutex resize_mu;  // Serializes Resize and Stop. Must be acquired before `mu`.
 
   mutable Mutex mu;
   CondVar left;
@@ -145,13 +146,14 @@ bool WorkerPool::Impl::AddSubstitute() {
   Reap();
   MutexLock lock(mu);
   if (stopped || substitutes >= LongWait::kSubstitutesMax) return false;
-  // A surplus thread that has not exited yet serves as the substitute.
+  // Start a new thread, unless a surplus one has not exited yet and can serve as the substitute.
   if (alive <= wanted + substitutes && !StartWorker().ok()) return false;
   ++substitutes;
   return true;
 }
 
-// Only decrements the count. A surplus thread exits the next time that it calls ShouldLeave.
+// Only decrements the substitute count. One thread is then surplus, and exits at its next call to
+// ShouldLeave.
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;

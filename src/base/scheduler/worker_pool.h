@@ -1,6 +1,6 @@
-// The storage pool: threads that run tasks from the channel. It can be resized while it works. An
-// optional reserve worker takes only critical and high-priority tasks (TryPopUrgent), so that these
-// never wait for busy workers.
+// The storage pool: the worker threads that run tasks from the priority channel. The pool can be
+// resized while it is running. An optional reserve worker takes only Critical and High tasks
+// (TryPopUrgent), so that those tasks never have to wait for a busy worker.
 #pragma once
 
 #include <atomic>
@@ -27,8 +27,8 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine. If that thread is a
-  // worker, its pool runs one more thread meanwhile, as a substitute. Scopes may nest.
+  // Marks a scope in which the calling thread waits for another machine. If the thread is a worker,
+  // its pool runs an extra thread as a substitute for the duration of the scope. Scopes may nest.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool

@@ -199,7 +199,8 @@ size_t ClientRegistry::CloseIf(FunctionRef<bool(const ClientRecord&)> matches) {
 }
 
 size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
-  std::vector<std::pair<uint64_t, uint64_t>> clients;  // Pairs of bytes and id.
+  // Pairs of memory use in bytes and client id.
+  std::vector<std::pair<uint64_t, uint64_t>> clients;
   uint64_t total_bytes = 0;
   ForEach([&](const ClientRecord& record) {
     if (record.Has(ClientRecord::kNoEvict) || record.Has(ClientRecord::kReplica) ||
@@ -218,7 +219,7 @@ size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
   return CloseIf([&](const ClientRecord& record) { return evicted.contains(record.id); });
 }
 
-// The caller holds the lock of the entry's stripe.
+// The caller must hold the lock of the stripe that contains `entry`.
 void ClientRegistry::Close(uint64_t id, Entry& entry) {
   entry.record->SetFlag(ClientRecord::kCloseSoon, true);
   count_.fetch_sub(1, std::memory_order_relaxed);

@@ -1,7 +1,8 @@
-// Lists the client connections of all loops, for CLIENT LIST, and closes them from any thread.
+// Tracks the client connections of all net loops, so that any thread can list them (CLIENT LIST) or
+// close them.
 //
-// Each session publishes its state in a ClientRecord, with a few relaxed stores per batch. Readers
-// use the records directly, so no loop is woken.
+// Each session publishes its state in a ClientRecord, at the cost of a few relaxed stores per
+// batch. Readers access the records directly, without waking any net loop.
 #pragma once
 
 #include <algorithm>
@@ -34,7 +35,7 @@ struct ClientEndpoint {
   bool tls = false;
   int64_t created_ms = 0;  // On the caller's clock, like all times in this file.
   PeerSource source = 0;
-  // The users that the client's certificate names (tls-auth-clients-user).
+  // The ACL user names in the client's TLS certificate (tls-auth-clients-user).
   std::vector<std::string> certificate_users = {};
 };
 
@@ -46,7 +47,7 @@ class ClientRecord {
     kTransactionDirty = 1u << 2,
     kNoEvict = 1u << 3,
     kBlocked = 1u << 4,
-    kWaits = 1u << 5,      // The client is in a wait that CLIENT UNBLOCK can end.
+    kWaits = 1u << 5,      // The client is blocked in a way that CLIENT UNBLOCK can end.
     kUnblocked = 1u << 6,  // CLIENT UNBLOCK has ended the wait.
     kUnblockedByError = 1u << 7,
     kNoTouch = 1u << 8,
@@ -55,8 +56,10 @@ class ClientRecord {
     kTracksPrefixes = 1u << 11,
     kRedirectBroken = 1u << 12,
     kReplica = 1u << 13,
-    kSynchronized = 1u << 14,       // The replica has the data, or is receiving them.
-    kUnconfirmedAccess = 1u << 15,  // The client may get messages, but its login is unconfirmed.
+    kSynchronized = 1u << 14,  // The replica has received the initial data, or is receiving it.
+    // The client may receive messages, but its login has not been confirmed against the cluster's
+    // current ACL users yet.
+    kUnconfirmedAccess = 1u << 15,
     kFollowsRedirects = 1u << 16,
     kReadOnly = 1u << 17,  // The client has sent READONLY.
   };
@@ -66,7 +69,8 @@ class ClientRecord {
   const uint64_t id;
   const ClientEndpoint endpoint;
 
-  // Written by the thread that owns the session, and read by any thread, in relaxed order.
+  // The following fields are written by the thread that owns the session, and may be read by any
+  // thread. All accesses use relaxed memory order.
   std::atomic<int64_t> active_ms;     // When the client last sent something.
   std::atomic<int> last_command{-1};  // The command's id in CommandTable.
   std::atomic<int> db{0};
@@ -79,9 +83,9 @@ class ClientRecord {
   std::atomic<int64_t> tracking_redirect{-1};  // The reply of CLIENT GETREDIR.
   std::array<std::atomic<size_t>, commands::kSubscriptionKinds> subscriptions{};  // By kind.
   std::atomic<size_t> subscription_bytes{0};
-  std::atomic<size_t> query_bytes{0};  // Input that follows the batch in flight.
+  std::atomic<size_t> query_bytes{0};  // Received bytes that come after the batch in flight.
   std::atomic<size_t> query_free_bytes{0};
-  std::atomic<size_t> argument_bytes{0};  // Input of the batch in flight.
+  std::atomic<size_t> argument_bytes{0};  // The request bytes in the batch in flight.
   std::atomic<size_t> queued_bytes{0};
   std::atomic<size_t> reply_buffer_bytes{0};
   std::atomic<size_t> reply_buffer_peak{0};
@@ -91,7 +95,7 @@ class ClientRecord {
   std::atomic<uint64_t> commands_run{0};
 
   // Adds to input_bytes, output_bytes or commands_run. No atomic addition is needed, because each
-  // has one writer at a time.
+  // counter has only one writer at a time.
   static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
     total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
   }
@@ -108,7 +112,7 @@ class ClientRecord {
   // Returns true if the connection is about to be closed, for example by CLIENT KILL.
   bool killed() const { return Has(kCloseSoon); }
   bool unblocked() const { return Has(kUnblocked); }
-  // Clears the flags that CLIENT UNBLOCK has set. Returns true if it asked for an error reply.
+  // Clears the flags set by CLIENT UNBLOCK. Returns true if that command had the ERROR option.
   bool TakeUnblocked() {
     const bool by_error = Has(kUnblockedByError);
     SetFlag(kUnblocked, false);
@@ -120,7 +124,7 @@ class ClientRecord {
       return count.load(std::memory_order_relaxed) != 0;
     });
   }
-  // Returns true if the client gets data without asking, and so would not notice that this node has
+  // Returns true if the client passively receives data. Such a client would not notice if this node
   // stopped serving.
   bool listens() const { return subscribed() || Has(kTracking) || Has(kReplica); }
 
@@ -129,7 +133,8 @@ class ClientRecord {
   void SetLibraryName(std::string_view name) KIWI_EXCLUDES(mu_);
   void SetLibraryVersion(std::string_view version) KIWI_EXCLUDES(mu_);
   std::string name() const KIWI_EXCLUDES(mu_);
-  // The queue through which other threads send messages to the client. Null if it expects none.
+  // The queue through which other threads send messages to the client. Null if the client expects
+  // no messages.
   void SetPushQueue(std::shared_ptr<PushQueue> queue) KIWI_EXCLUDES(mu_);
   std::shared_ptr<PushQueue> push_queue() const KIWI_EXCLUDES(mu_);
 
@@ -147,8 +152,9 @@ class ClientRecord {
 // The class is thread-safe.
 class ClientRegistry {
  public:
-  // Asks the connection's loop to close it. Called under a lock of the registry while the record is
-  // still registered, so it must only post to the loop and must not call the registry.
+  // A callback that asks the connection's net loop to close the connection. It runs under a
+  // registry lock, while the record is still registered, so it must only post to the loop, and must
+  // not call the registry.
   using CloseFn = std::function<void(uint64_t id)>;
 
   // Registers a client. Ids ascend from 1 and are never reused.
@@ -158,24 +164,27 @@ class ClientRegistry {
 
   std::shared_ptr<ClientRecord> Find(uint64_t id) const;  // Returns null if there is none.
 
-  // Returns the number of clients. Like List, it omits those that are being closed.
+  // Returns the number of clients. As in List, clients that are being closed are omitted.
   size_t count() const { return count_.load(std::memory_order_relaxed); }
   // Returns the matching clients, sorted by id.
   std::vector<commands::ClientInfo> List(const commands::ClientFilter& filter,
                                          int64_t now_ms) const;
-  // Closes the matching clients and returns their number. `self_id` is counted but not closed,
-  // because its session closes after the reply.
+  // Closes the matching clients and returns their number. The calling client, `self_id`, is counted
+  // but not closed here, because its session closes itself after sending the reply.
   size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
-  // Closes the connections of a user, except those for which `exempt` returns true.
+  // Closes all connections that are logged in as this ACL user, except those for which `exempt`
+  // returns true.
   void CloseUser(const std::string& user,
                  FunctionRef<bool(uint64_t id, const ClientRecord&)> exempt, int64_t now_ms);
-  // Closes the connections that `matches` accepts, and returns their number. `matches` runs under a
-  // lock of the registry.
+  // Closes the connections for which `matches` returns true, and returns their number. `matches`
+  // runs under a registry lock.
   size_t CloseIf(FunctionRef<bool(const ClientRecord&)> matches);
-  // Closes the largest clients until the others hold at most `limit_bytes` together, and returns
-  // their number. Replicas and clients with CLIENT NO-EVICT are neither counted nor closed.
+  // Closes the clients that use the most memory, until the remaining ones use at most `limit_bytes`
+  // in total. Returns the number of clients closed. Replicas and clients with CLIENT NO-EVICT are
+  // neither counted nor closed.
   size_t EvictAbove(uint64_t limit_bytes);
-  // Flags the client's wait as ended. Returns false if the client is unknown or not waiting.
+  // Marks a blocked client as unblocked (CLIENT UNBLOCK). Returns false if the client is unknown or
+  // not blocked.
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;
 
@@ -199,7 +208,8 @@ class ClientRegistry {
     std::shared_ptr<ClientRecord> record;
     CloseFn close;
   };
-  // Striped by id, so that loops rarely contend when clients connect.
+  // The registry is partitioned by client id, so that net loops rarely contend for a lock when
+  // clients connect.
   static constexpr size_t kStripes = 16;
   struct Stripe {
     mutable Mutex mu;

@@ -43,8 +43,8 @@ struct PriorityOptions {
   scheduler::Priority others = scheduler::Priority::kNormal;
   std::vector<std::string> high_commands;
   std::vector<std::string> low_commands;
-  // Pairs of a user name and a priority. For that user, the priority replaces `others` and caps
-  // `high_commands`.
+  // Alternating ACL user names and priorities. For a listed user, the priority is used instead of
+  // `others`, and is also the highest priority that the user's `high_commands` get.
   std::vector<std::string> users;
 };
 
@@ -66,13 +66,13 @@ class ClientSettings {
   OutputLimit output_limit() const { return normal_output_.Get(); }
   OutputLimit pubsub_output_limit() const { return pubsub_output_.Get(); }
   OutputLimit replica_output_limit() const { return replica_output_.Get(); }
-  // A connection runs no further requests while it has more bytes of unsent replies than this.
+  // A connection stops executing requests while its unsent replies exceed this many bytes.
   size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
   // maxmemory-clients in bytes; 0 means no limit.
   void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
   size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
-  // Returns true if a write with an unknown outcome gets an error reply, and false if its
-  // connection is closed instead.
+  // Says what happens when the outcome of a write is unknown: if true, the client gets an error
+  // reply; if false, its connection is closed.
   bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
   bool DebugAllowed(bool local) const {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
@@ -80,12 +80,12 @@ class ClientSettings {
 
   // Applies the options, which must have passed FindConflict.
   void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
-  // Returns the `table` argument of DefaultPriority for this user.
+  // Returns the index of this ACL user's priority table, to be passed to DefaultPriority.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
   scheduler::Priority DefaultPriority(const commands::Command& command, size_t table) const {
     return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
   }
-  // The consistency of connections that have not used CLIENT CONSISTENCY.
+  // The read consistency for connections that have not used CLIENT CONSISTENCY.
   commands::ReadConsistency default_consistency() const {
     return default_consistency_.load(kRelaxed);
   }
@@ -115,8 +115,8 @@ class ClientSettings {
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;
-  // Default priorities by command id. Table 0 is for users that user-priorities does not list, and
-  // table 1 + level is for the users that it lists with that level.
+  // Default priorities, indexed by table and then by command id. ACL users that are listed in the
+  // user-priorities option use table 1 + their priority level. All other users use table 0.
   static constexpr size_t kPriorityTables = 1 + scheduler::kPriorityCount;
   using PriorityTable = std::vector<std::atomic<scheduler::Priority>>;
   std::array<PriorityTable, kPriorityTables> default_priorities_;

@@ -18,7 +18,8 @@ namespace kiwi::commands {
 namespace {
 
 void Ping(Context& ctx) {
-  // A script never counts as a subscriber, and may have no session.
+  // Check for a script first: a script never counts as a subscriber, and ctx.session may be null
+  // while it runs.
   const bool subscribed =
       ctx.script == nullptr && !ctx.reply.resp3() && ctx.session->subscriptions().total() > 0;
   AnswerPing(ctx.args, subscribed, ctx.reply);
@@ -50,7 +51,8 @@ void Reset(Context& ctx) {
   ctx.reply.Simple("RESET");
 }
 
-// Logs a client of the data port in as an ACL user, and tells the audit log and ACL LOG.
+// Authenticates a data-port client as an ACL user, and reports logins to the audit log and to ACL
+// LOG.
 class AclHandshake final : public Handshake {
  public:
   explicit AclHandshake(Context& ctx) : ctx_(ctx) {}

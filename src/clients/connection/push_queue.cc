@@ -10,7 +10,7 @@ namespace {
 
 constexpr size_t kOverhead = 64;  // Bytes per queued message, besides its text.
 
-// The queues whose loops this thread's next Wake must notify.
+// The queues that this thread has changed. Its next call to Wake notifies their net loops.
 thread_local std::vector<std::shared_ptr<PushQueue>> t_pending;
 
 }  // namespace
@@ -65,8 +65,8 @@ void PushQueue::Wake() {
   t_pending.clear();
 }
 
-// Posts this queue as a task to the client's loop. While the connection moves it has no loop, and
-// SetLoop posts instead.
+// Posts this queue as a task to the client's net loop. If the connection is moving between loops,
+// does nothing; SetLoop posts the task once the move is complete.
 void PushQueue::Post() {
   notified_ = false;
   if (loop_ == nullptr || closed_) return;
@@ -111,7 +111,8 @@ void PushQueue::RunOnLoop() {
     self = std::move(self_);
     notified_ = false;
     if (closed_) return;
-    if (loop_ != posted_to_) return Post();  // The connection has moved.
+    // If the connection has moved to another net loop meanwhile, post the task there.
+    if (loop_ != posted_to_) return Post();
   }
   receiver_->OnPushes();
 }

@@ -1,10 +1,10 @@
 // Carries messages from other threads to one client: Pub/Sub messages, invalidations, MONITOR lines
 // and the replication stream.
 //
-// A sender never waits for the client. It appends to the queue, and later calls Wake once to notify
-// the loops of all queues that it has filled. The client's loop sends the messages after the
-// replies of the batch in flight. A queue that exceeds the client's output limit drops its
-// messages, and the client is closed.
+// A sender never waits for the client. It appends to any number of queues, and then calls Wake once
+// to notify the net loops that serve those queues. The client's loop sends the messages after the
+// replies to the batch in flight. If a queue exceeds the client's output limit, its messages are
+// dropped and the client is disconnected.
 #pragma once
 
 #include <atomic>
@@ -21,8 +21,8 @@ namespace kiwi::connection {
 class ClientRecord;
 class ClientSettings;
 
-// A message that is encoded once for all receivers, as a RESP2 array or a line. A leading '*'
-// becomes '>' for RESP3 clients.
+// A message that is encoded only once for all receivers, as a RESP2 array or a single line. For
+// RESP3 clients, a leading '*' is replaced with '>' to make it a push message.
 using PushMessage = std::shared_ptr<const std::string>;
 
 class PushQueue final : public std::enable_shared_from_this<PushQueue>, private net::LoopTask {
@@ -46,27 +46,31 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   // Queues a message. The caller must call Wake soon: at the end of its loop iteration, batch or
   // log entry.
   void Add(const PushMessage& message) KIWI_EXCLUDES(mu_);
-  // Closes the client as if it had exceeded its limit. Call Wake afterwards.
+  // Disconnects the client as if it had exceeded its output limit. Call Wake afterwards.
   void End() KIWI_EXCLUDES(mu_);
   // Notifies the receiver even if there is no message. Call Wake afterwards.
   void Alert() KIWI_EXCLUDES(mu_);
-  // Notifies the loops of all queues that the calling thread has changed since its last call.
+  // Notifies the net loops of all queues that the calling thread has changed since it last called
+  // Wake.
   static void Wake();
 
-  // Switches to the output limit of replicas. Called by the thread that runs the client's batch.
+  // Applies the replica output limit to this client from now on. Called by the thread that runs the
+  // client's batch.
   void ServeReplica() KIWI_EXCLUDES(mu_);
-  // Notifies the receiver again of messages that it left queued while its batch was running.
+  // Notifies the receiver again if messages are still queued. The receiver leaves messages in the
+  // queue while its batch is running.
   void Remind() KIWI_EXCLUDES(mu_);
 
   // --- the client's loop ---
-  void SetLoop(net::Loop* loop) KIWI_EXCLUDES(mu_);  // Null while the connection moves.
-  void Close() KIWI_EXCLUDES(mu_);                   // Drops all queued and future messages.
+  // `loop` is null while the connection is moving between net loops.
+  void SetLoop(net::Loop* loop) KIWI_EXCLUDES(mu_);
+  void Close() KIWI_EXCLUDES(mu_);  // Drops all queued and future messages.
 
   // --- the thread that runs the client's batch, or else its loop ---
   // Moves all messages to `messages`, which must be empty. Returns false if the queue has exceeded
   // client-output-buffer-limit. The caller must then close the client.
   bool Take(std::vector<PushMessage>* messages) KIWI_EXCLUDES(mu_);
-  // Returns true if Alert was called since the last call.
+  // Returns true if Alert has been called since the last TakeAlert.
   bool TakeAlert() { return alerted_.load() && alerted_.exchange(false); }
 
  private:
@@ -90,12 +94,13 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   bool notified_ KIWI_GUARDED_BY(mu_) = false;  // A notification of the client's loop is pending.
   net::Loop* loop_ KIWI_GUARDED_BY(mu_) = nullptr;
   net::Loop* posted_to_ KIWI_GUARDED_BY(mu_) = nullptr;
-  // Keeps the queue alive while it is posted.
+  // Keeps the queue alive while it is posted as a task to a net loop.
   std::shared_ptr<PushQueue> self_ KIWI_GUARDED_BY(mu_);
 };
 
-// A connection's push queue. Most connections never need one, so it is created on first use. The
-// object belongs to the thread that runs the client's batch, or else to the client's loop.
+// A connection's push queue, created on first use because most connections never need one. While a
+// batch is running, only the thread that runs it may use this object; otherwise only the client's
+// net loop may.
 class LazyPushQueue {
  public:
   // The arguments must outlive this object.

@@ -51,7 +51,8 @@ std::string_view Channels::Add(SubscriptionKind kind, std::string_view name,
   subscription->place = channel.subscribers.size();
   channel.subscribers.push_back(subscription);
   if (kind == SubscriptionKind::kShardChannel) {
-    RevokeIfForeign(channel);  // The slot may have left since the command was admitted.
+    // The channel's slot may have moved to another shard since the command was admitted.
+    RevokeIfForeign(channel);
   } else {
     ++listeners_;
   }
@@ -114,7 +115,7 @@ uint64_t Channels::VisitReceivers(SubscriptionKind kind, std::string_view channe
     visit(found->second, /*is_pattern=*/false);
     receivers = found->second.subscribers.size();
   }
-  // Patterns match no shard channels.
+  // Pattern subscriptions do not apply to shard channels.
   if (kind == SubscriptionKind::kShardChannel) return receivers;
   for (const auto& [pattern, subscribed] : table(SubscriptionKind::kPattern)) {
     if (!GlobMatch(pattern, channel)) continue;
@@ -186,7 +187,8 @@ std::vector<SubscriberCount> Channels::TakeChanges() {
 
 namespace {
 
-constexpr size_t kOverhead = 256;  // Bytes per subscription besides its name, here and in Channels.
+// The memory used per subscription, in this class and in Channels, not counting the name.
+constexpr size_t kOverhead = 256;
 
 }  // namespace
 
@@ -207,7 +209,8 @@ void Subscriptions::Unsubscribe(SubscriptionKind kind, std::string_view name) {
   const auto found = names.find(name);
   if (found == names.end()) return;
   const std::unique_ptr<Subscription> subscription = std::move(found->second);
-  names.erase(found);  // Erase first, because the key points into the channel.
+  // Erase before calling Remove, which may free the name that the map key points to.
+  names.erase(found);
   channels_->Remove(kind, subscription.get());
   bytes_ -= name.size() + kOverhead;
   UpdateRecord();
@@ -258,7 +261,8 @@ void Subscriptions::WriteArrived(resp::ReplyWriter& reply) {
   connection::PushQueue* const queue = pushes_->get();
   if (queue == nullptr) return;
   std::vector<connection::PushMessage> messages;
-  (void)queue->Take(&messages);  // After an overflow the session closes the client.
+  // Ignore an overflow here: the session disconnects the client in that case.
+  (void)queue->Take(&messages);
   for (const connection::PushMessage& message : messages) {
     const size_t begin = reply.buffer().size();
     reply.buffer() += *message;

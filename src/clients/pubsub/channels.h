@@ -1,5 +1,5 @@
-// The subscriptions of this node's clients to channels, patterns and shard channels. Channels maps
-// each name to its subscribers, and Subscriptions holds the state of one client.
+// Tracks this node's subscriptions to channels, patterns and shard channels. Class Channels maps
+// each name to its subscribers, and class Subscriptions holds the state of one client.
 #pragma once
 
 #include <array>
@@ -33,8 +33,8 @@ using commands::SubscriptionKind;
 
 struct Channel;
 
-// One client's subscription to one name. The client owns it, and the lock of Channels guards
-// `channel` and `place`.
+// One client's subscription to one channel or pattern. The client owns this object, but `channel`
+// and `place` are guarded by the lock in Channels.
 struct Subscription {
   explicit Subscription(std::shared_ptr<connection::PushQueue> client) : queue(std::move(client)) {}
 
@@ -61,20 +61,20 @@ struct SubscriberCount {
 // The class is thread-safe.
 class Channels {
  public:
-  // Registers `subscription`, which must be removed before it is destroyed. Returns a view of the
-  // name that stays valid until then.
+  // Registers `subscription`. The caller must call Remove before destroying it. Returns a view of
+  // the name, which stays valid until Remove.
   std::string_view Add(SubscriptionKind kind, std::string_view name, Subscription* subscription)
       KIWI_EXCLUDES(mu_);
   void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
 
-  // From now on, revokes the subscriptions to shard channels whose slot belongs to another shard,
-  // and alerts their clients. Call this before the first command. This object and `slots` must
-  // exist as long as commands run.
+  // Starts watching `slots`. When a slot moves to another shard, the subscriptions to its shard
+  // channels are revoked, and their clients are alerted. Call this before the first command. This
+  // object and `slots` must exist as long as commands run.
   void FollowSlots(keyspace::SlotStates* slots);
 
   // Sends a message to the subscribers on this node and returns their number. `kind` is kChannel or
-  // kShardChannel. If `tls` is set, only clients with TLS (true) or without it (false) get the
-  // message. Call PushQueue::Wake afterwards.
+  // kShardChannel. If `tls` is true, only TLS clients get the message; if false, only non-TLS
+  // clients; if unset, all clients. Call PushQueue::Wake afterwards.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message,
                    std::optional<bool> tls = std::nullopt) const KIWI_EXCLUDES(mu_);
   // Returns the number of subscribers on this node that a message to `channel` would reach.
@@ -85,14 +85,14 @@ class Channels {
   size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the subscribed names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
-  // Returns the queues of the clients that subscribe to a name that `matches` accepts. `matches`
-  // runs under the lock.
+  // FindSubscribers returns the push queues of all clients with a subscription for which `matches`
+  // returns true. `matches` runs under mu_.
   using Queues = std::unordered_set<std::shared_ptr<connection::PushQueue>>;
   Queues FindSubscribers(FunctionRef<bool(std::string_view name, bool is_pattern)> matches) const
       KIWI_EXCLUDES(mu_);
 
-  // Starts recording the names whose subscriber counts change, so that TakeChanges can pass them to
-  // other nodes.
+  // Starts recording which names have a changed subscriber count. TakeChanges returns those counts,
+  // to be sent to other nodes.
   void NoteChanges() { notes_changes_ = true; }
   bool changed() const { return changed_.load(std::memory_order_relaxed); }
   // Returns the current counts of the names that have changed since the last call.
@@ -124,8 +124,9 @@ class Channels {
 
 // --- one client ---
 
-// The channels, patterns and shard channels of one client, and its MONITOR flag. The object belongs
-// to the thread that runs the client's batch, or else to the client's loop.
+// One client's channels, patterns and shard channels, and its MONITOR flag. While a batch is
+// running, only the thread that runs it may use this object; otherwise only the client's net loop
+// may.
 class Subscriptions final : public commands::SubscriptionsView {
  public:
   // The arguments must outlive this object. `record` receives the counts for CLIENT LIST.
@@ -140,8 +141,8 @@ class Subscriptions final : public commands::SubscriptionsView {
   size_t bytes() const { return bytes_; }
   // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
   void Clear();
-  // Ends the subscriptions to shard channels whose slot has left this shard. Writes the messages
-  // that have arrived, and then `sunsubscribe` for each ended subscription.
+  // Ends the subscriptions to shard channels whose slot has left this shard. Writes any queued
+  // messages to `reply` first, followed by a `sunsubscribe` message for each ended subscription.
   void EndRevoked(resp::ReplyWriter& reply);
 
   // --- commands::SubscriptionsView ---
@@ -155,7 +156,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   bool Monitor() override;
 
  private:
-  // The keys point to the names that Channels stores.
+  // The map keys are views of the names stored in Channels.
   using ByName = std::unordered_map<std::string_view, std::unique_ptr<Subscription>, StringHash>;
   using ByKind = std::array<ByName, commands::kSubscriptionKinds>;
 

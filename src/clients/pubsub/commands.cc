@@ -21,8 +21,8 @@ struct Words {
 constexpr std::array<Words, kSubscriptionKinds> kWords = {
     {{"subscribe", "unsubscribe"}, {"psubscribe", "punsubscribe"}, {"ssubscribe", "sunsubscribe"}}};
 
-// Returns the count for an (un)subscribe reply. Channels and patterns count together, and shard
-// channels separately.
+// Returns the subscription count for a subscribe or unsubscribe reply. Channels and patterns are
+// counted together, and shard channels separately.
 int64_t CountFor(const SubscriptionsView& subscriptions, Kind kind) {
   if (kind == Kind::kShardChannel) return static_cast<int64_t>(subscriptions.Count(kind));
   return static_cast<int64_t>(subscriptions.Count(Kind::kChannel) +
@@ -73,7 +73,7 @@ void Publish(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(receivers));
 }
 
-// _publish shard|channel <channel> <message> <receivers> <barrier>
+// Applies the internal command `_publish shard|channel <channel> <message> <receivers> <barrier>`.
 void ApplyPublish(Context& ctx) {
   int64_t receivers = 0;
   uint64_t barrier = 0;

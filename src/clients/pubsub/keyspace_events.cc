@@ -94,7 +94,7 @@ void KeyspaceEvents::OnSlotsChanged(const keyspace::SlotStates::Table& before) {
     if (hidden != keyspace::IsHidden(before[slot])) (hidden ? left : arrived) = true;
   }
   if (left || arrived) feed_.CloseAll();
-  if (left) next_.OnDatabaseChanged(0);  // Shards have only this database.
+  if (left) next_.OnDatabaseChanged(0);  // A sharded cluster has only database 0.
 }
 
 void KeyspaceEvents::OnKeysMissed(const std::vector<keyspace::MissedKey>& missed) {
@@ -130,9 +130,9 @@ void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int
     Deliver(event_class, fmt::format("__subkeyevent@{}__:{}", db, event),
             fmt::format("{}:{}|{}", key.size(), key, list));
   }
-  // Skip the per-field channels for long keys and keys with a line break. Each channel repeats the
-  // key, so a long one would multiply the command's work, and a line break would make the channel's
-  // name ambiguous.
+  // Skip the per-field channels if the key is long or contains a line break. Each channel name
+  // repeats the key, so a long key would multiply the command's work, and a line break would make
+  // the name ambiguous.
   constexpr size_t kItemKeyBytesMax = 1024;
   if ((wanted & EventClass('I')) != 0 && key.size() <= kItemKeyBytesMax &&
       key.find('\n') == std::string_view::npos) {

@@ -1,6 +1,6 @@
-// Publishes key changes to this node's subscribers, as notify-keyspace-events selects, and passes
-// them to the replication feed. Every node raises the events from the entries that it applies, so
-// nothing is sent between nodes.
+// Publishes keyspace notifications to this node's subscribers, as configured by
+// notify-keyspace-events, and passes key changes to the replication feed. Each node generates the
+// events itself from the entries that it applies, so nothing is sent between nodes.
 #pragma once
 
 #include <optional>
@@ -21,7 +21,8 @@ namespace kiwi::pubsub {
 // OnKeysMissed.
 class KeyspaceEvents final : public keyspace::ChangeListener {
  public:
-  // `next` receives each change first. The arguments must outlive this object.
+  // Each change is passed to the listener `next` before it is handled here. The arguments must
+  // outlive this object.
   KeyspaceEvents(const keyspace::Keyspace* keyspace, Pubsub* pubsub,
                  replicas::ReplicationFeed* feed, keyspace::ChangeListener* next)
       : keyspace_(*keyspace),
@@ -51,9 +52,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     next_.OnEntryApplied();
   }
 
-  // Forces Redis replicas into a full sync if slots have left or arrived. If some have left, also
-  // calls OnDatabaseChanged on the next listener. The applier calls this after each change of the
-  // slot states.
+  // Forces Redis replicas into a full sync if this shard has gained or lost slots. If it has lost
+  // slots, also calls OnDatabaseChanged on the next listener. The applier calls this after each
+  // change to the slot states.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
   // Returns true if a subscriber may want keymiss events.
@@ -85,9 +86,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   replicas::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
-  // The messages that the current log record has published. They wait until the record is fully
-  // applied, because it may still turn out to be a poison record and be skipped. Keyspace events
-  // that follow them wait too, to keep the order.
+  // Messages published by the current log record. They are held until the record is fully applied,
+  // because it may still turn out to be a poison record and be skipped. Later keyspace events are
+  // held here too, to preserve the order.
   std::vector<Staged> staged_;
   size_t staged_bytes_ = 0;
 };

@@ -1,5 +1,5 @@
-// Sends executed commands to the clients of MONITOR. Without such clients, a command pays one
-// atomic load.
+// Sends executed commands to MONITOR clients. If there are none, the cost per command is one atomic
+// load.
 #pragma once
 
 #include <atomic>
@@ -25,8 +25,8 @@ class Monitors {
   // Sends an executed command to all monitors. Call PushQueue::Wake afterwards.
   void Tell(const commands::Command& command, commands::Args args, int db,
             std::string_view client_address) KIWI_EXCLUDES(mu_);
-  // Describe and Send are the two halves of Tell. Describe returns null for a command that monitors
-  // do not see.
+  // Tell in two steps: Describe formats the line, and Send delivers it. Describe returns null for
+  // commands that are hidden from monitors.
   connection::PushMessage Describe(const commands::Command& command, commands::Args args, int db,
                                    std::string_view client_address) const;
   void Send(const connection::PushMessage& line) KIWI_EXCLUDES(mu_);

@@ -14,9 +14,9 @@ namespace kiwi::pubsub {
 
 namespace {
 
-// Returns true if `barrier` comes from the peer whose newest barrier is `last_barrier`, and has not
-// arrived yet. Each process numbers its barriers from a random start, like TCP sequence numbers, so
-// a barrier slightly ahead of a peer's newest one must be that peer's.
+// Returns true if `barrier` is still on its way from the peer whose newest received barrier is
+// `last_barrier`. Each process numbers its barriers from a random starting point, like TCP sequence
+// numbers, so a barrier that is slightly ahead of `last_barrier` must come from the same peer.
 bool IsInTransit(uint64_t barrier, uint64_t last_barrier) {
   constexpr uint64_t kWindow = uint64_t{1} << 32;
   return barrier != 0 && barrier - last_barrier - 1 < kWindow;
@@ -29,7 +29,8 @@ void HoldbackQueue::PushDirect(const Message& message, raft::LogIndex after) {
 }
 
 void HoldbackQueue::PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier) {
-  // All earlier entries are applied, even those of a snapshot, for which Advance was not called.
+  // Mark all earlier entries as applied. Advance is not called for the entries that a snapshot
+  // covers.
   if (index > 0) RaiseApplied(index - 1);
   Push(message, {.index = index, .direct = false}, barrier);
 }
@@ -98,12 +99,14 @@ void HoldbackQueue::DeliverReady() {
 
 namespace {
 
-// Messages are dropped for a peer with more unsent bytes than this, because they share a link with
-// forwarded writes.
+// Once a peer has more unsent bytes than this, Pub/Sub messages for it are dropped, because they
+// share the link with forwarded writes.
 constexpr size_t kUnsentMax = size_t{16} << 20;
-constexpr size_t kCountsBytes = 256 << 10;  // The approximate size of one message of counts.
+// The approximate size of one message with subscriber counts.
+constexpr size_t kCountsBytes = 256 << 10;
 
-enum CountsFlag : uint8_t { kReplaceAll = 1 };  // Replaces all earlier counts of the sender.
+// kReplaceAll: these counts replace all earlier counts from the same sender.
+enum CountsFlag : uint8_t { kReplaceAll = 1 };
 
 void WarnMalformed(raft::NodeId from) {
   static LogLimiter limiter(10'000);
@@ -129,8 +132,8 @@ uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
   if (holdback_.empty()) {
     here = Deliver(kind, channel, message);
   } else {
-    // Queue the message, because one from this connection's last script may still be in the
-    // holdback queue.
+    // Queue the message to preserve the order: a message published by this connection's last script
+    // may still be in the holdback queue.
     here = channels_.Receivers(kind, channel);
     holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
   }
@@ -319,7 +322,8 @@ void Pubsub::Maintain() {
     }
   }
   sending_mu_.Unlock();
-  TellChanges();  // Send changes that others skipped while the lock was held.
+  // Send any changes that other threads left unsent because this one held sending_mu_.
+  TellChanges();
 }
 
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {

@@ -53,8 +53,8 @@ class HoldbackQueue {
     std::string_view text;
   };
 
-  // Beyond these limits a message is delivered early, so that a lagging node still serves its
-  // subscribers.
+  // If the queue exceeds kBytesMax, or a message has waited for kWaitNsMax, the message is
+  // delivered early, so that a lagging node still serves its subscribers.
   static constexpr size_t kBytesMax = size_t{16} << 20;
   static constexpr int64_t kWaitNsMax = 5'000'000'000;
 
@@ -62,26 +62,27 @@ class HoldbackQueue {
   HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
       : clock_(clock), deliver_(std::move(deliver)) {}
 
-  // Delivers a message that bypassed the log, once the messages of the entry at index `after` have
-  // been delivered.
+  // Delivers a direct message (one that bypassed the log), as soon as the messages published by log
+  // entry `after` have been delivered.
   void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
-  // Delivers a message of the entry at `index`, which is being applied. It waits for the direct
-  // messages that its node sent before the marker `barrier`.
+  // Delivers a message published by log entry `index`, which is being applied. The message is held
+  // until the direct messages that its origin node sent before `barrier` have arrived.
   void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
       KIWI_EXCLUDES(mu_);
   // Notes that the log is applied up to `index`, and delivers the messages that are ready.
   void Advance(raft::LogIndex index) KIWI_EXCLUDES(mu_);
-  // Notes that all direct messages that `peer` sent before `barrier` have been pushed.
+  // Notes that `barrier` has arrived from `peer`, so all of that peer's earlier direct messages
+  // have been pushed.
   void OnBarrier(raft::NodeId peer, uint64_t barrier) KIWI_EXCLUDES(mu_);
-  // Stops holding messages for the barriers of `peer`, until that peer's next barrier arrives.
+  // Stops waiting for barriers from `peer`. Waiting resumes once its next barrier arrives.
   void ForgetBarriers(raft::NodeId peer) KIWI_EXCLUDES(mu_);
 
   // Returns true if every message that was pushed has been delivered.
   bool empty() const { return bytes_.load() == 0; }
 
  private:
-  // The delivery order: the messages of entry `index` come before the direct messages that wait for
-  // that entry.
+  // The sort key for delivery. The messages published by entry `index` come before the direct
+  // messages that are waiting for that entry.
   struct Position {
     raft::LogIndex index = 0;
     bool direct = false;
@@ -105,8 +106,9 @@ class HoldbackQueue {
 
   Clock* const clock_;
   const std::function<void(const Message&)> deliver_;
-  // Push writes bytes_ and then reads applied_; Advance does the reverse. So at least one of them
-  // sees both writes, and a message that has become ready is not left waiting.
+  // Push writes bytes_ and then reads applied_; Advance writes applied_ and then reads bytes_. So
+  // at least one of the two calls sees both writes, and a message that has become ready is never
+  // left waiting.
   std::atomic<raft::LogIndex> applied_{0};
   std::atomic<size_t> bytes_{0};
 
@@ -126,22 +128,23 @@ inline constexpr raft::ServiceKind kBarrierKind = 12;
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
-  // If `counts_all_nodes` is true, replies also count the subscribers on other nodes. It is false
-  // if cluster-enabled is set, because Redis Cluster counts only local subscribers. The clock must
-  // outlive the object. `applied_index` must be callable from any thread.
+  // If `counts_all_nodes` is true, subscriber counts in replies include the subscribers on other
+  // nodes. Pass false if cluster-enabled is set, because Redis Cluster counts only local
+  // subscribers. The clock must outlive the object. `applied_index` must be callable from any
+  // thread.
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
-  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive the
-  // clients.
+  // Also forwards all messages to the replication feed. Call this before clients connect. The feed
+  // must outlive the clients.
   void SetFeed(replicas::ReplicationFeed* feed) { feed_ = feed; }
-  // Carries the messages of this node's clients to other shards. It gets both logged and direct
-  // messages, so that each connection's messages take one route. Any thread may call it, and it
-  // must not block.
+  // A callback that forwards messages published by this node's clients to other shards. It receives
+  // both logged and direct messages, so that all messages from one connection take the same route.
+  // It may be called on any thread, and must not block.
   using Relay = std::function<void(std::string_view channel, std::string_view message)>;
   // Call this before the node starts.
   void SetRelay(Relay relay) { relay_ = std::move(relay); }
-  // Delivers a message of another shard to this node's clients. Call PushQueue::Wake afterwards.
+  // Delivers a message from another shard to this node's clients. Call PushQueue::Wake afterwards.
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
   }
@@ -165,11 +168,12 @@ class Pubsub final : public commands::PubsubView {
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      uint64_t barrier);
   void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
-  // Sets whether the next log records come from a client of this process. Only their messages go to
-  // other shards.
+  // Sets whether the log records that are applied next were submitted by a client of this process.
+  // Only messages from such records are relayed to other shards.
   void SetOwnRecords(bool own) { own_records_ = own; }
-  // Makes other nodes hold later messages until they have applied the current entry. The entry
-  // changes a user, so it may close subscribers that must not get those messages.
+  // Called when the current entry changes an ACL user. Makes other nodes hold back this node's
+  // later messages until they have applied the entry, because it may disconnect subscribers that
+  // must not receive those messages.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
   void OnSnapshotInstalled() { last_logged_.store(0, std::memory_order_relaxed); }
@@ -177,13 +181,14 @@ class Pubsub final : public commands::PubsubView {
   // --- peers; these methods never block ---
   // Sets the transport. Call this before the first peer connects. `wire` must outlive all peers.
   void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
-  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);     // The link to `peer` is up.
-  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);   // The link to `peer` is down.
-  void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);    // The link to `peer` is up.
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);  // The link to `peer` is down.
+  // The incoming link from `peer` is down.
+  void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
   // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
-  // before replies are sent. The counts then leave before the reply to SUBSCRIBE does, so that a
-  // client that has seen the reply finds its subscription counted on the other nodes.
+  // before replies are sent. The counts are then sent ahead of the reply to SUBSCRIBE, so once a
+  // client has that reply, the other nodes count its subscription too.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
       SendChangedCounts();
@@ -198,7 +203,7 @@ class Pubsub final : public commands::PubsubView {
   using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
                             commands::kSubscriptionKinds>;
 
-  // Delivers to this node's clients, and returns their number.
+  // Delivers the message to this node's subscribers, and returns their number.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message);
   std::vector<raft::NodeId> PeersUp() const KIWI_EXCLUDES(peers_mu_);
   void SendToPeers(SubscriptionKind kind, std::string_view channel, std::string_view message)
@@ -223,13 +228,13 @@ class Pubsub final : public commands::PubsubView {
   raft::LogIndex applying_ = 0;  // Only the applier uses applying_ and own_records_.
   bool own_records_ = false;
   std::atomic<uint64_t> dropped_{0};
-  // The last entry that published a message or changed a user.
+  // The index of the last entry that published a message or changed an ACL user.
   std::atomic<raft::LogIndex> last_logged_{0};
   std::atomic<bool> any_peer_{false};        // up_ is not empty.
   std::atomic<bool> any_uninformed_{false};  // A peer may be missing from informed_.
 
-  // Held while barrier_ is raised and sent, so that no log entry names a barrier that has not been
-  // sent to the peers.
+  // Held while barrier_ is incremented and sent to the peers, so that no log entry can refer to a
+  // barrier that has not been sent yet.
   Mutex barrier_mu_;
   uint64_t barrier_ KIWI_GUARDED_BY(barrier_mu_);
   std::atomic<bool> sent_since_barrier_{false};
@@ -242,7 +247,7 @@ class Pubsub final : public commands::PubsubView {
 
   // Held while counts are read and sent, so that they arrive in order.
   Mutex sending_mu_;
-  // Peers that have been sent all counts and every change since.
+  // Peers that are up to date: they have been sent all subscriber counts, and every change since.
   std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(sending_mu_);
 };
 

@@ -184,7 +184,8 @@ void Tracking::NotifyReaders(const Readers& readers, std::string_view key, uint6
   }
 }
 
-// Sends the pending invalidations. All keys of an entry that share a prefix go into one message.
+// Sends the pending invalidations. For each prefix, all keys changed by the entry go into one
+// message.
 void Tracking::OnEntryApplied() {
   next_.OnEntryApplied();
   if (emptied_.load(std::memory_order_relaxed) && emptied_.exchange(false)) {

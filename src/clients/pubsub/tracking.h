@@ -1,11 +1,12 @@
 // Implements CLIENT TRACKING: remembers which client has read which key, and sends invalidations.
 //
-// A read registers its keys while it holds their stripes, so no change is missed. The applier
+// A read registers its keys while it holds their stripe locks, so no change is missed. The applier
 // reports changes on every node, and each node notifies its own clients. Nothing is logged or sent
 // between nodes.
 //
-// As in Redis, a key is invalidated once until the client reads it again, databases are not
-// distinguished, and the keys of a closed client stay in the table until they change.
+// As in Redis, a client gets only one invalidation for a key until it reads the key again.
+// Databases are not distinguished, and keys read by a disconnected client stay in the table until
+// they change.
 #pragma once
 
 #include <array>
@@ -32,17 +33,18 @@
 namespace kiwi::pubsub {
 
 struct TrackingOptions {
-  bool broadcast = false;  // BCAST: report all keys with one of the prefixes, read or not.
-  bool opt_in = false;     // OPTIN: track only the command after CLIENT CACHING YES.
-  bool opt_out = false;    // OPTOUT: skip the command after CLIENT CACHING NO.
-  bool no_loop = false;    // NOLOOP: do not report the client's own changes.
-  uint64_t redirect = 0;   // The id of the client that receives the messages, or 0 for this one.
+  // BCAST: report changes to all keys that match a prefix, even keys the client has not read.
+  bool broadcast = false;
+  bool opt_in = false;    // OPTIN: track only the command after CLIENT CACHING YES.
+  bool opt_out = false;   // OPTOUT: skip the command after CLIENT CACHING NO.
+  bool no_loop = false;   // NOLOOP: do not report the client's own changes.
+  uint64_t redirect = 0;  // The id of the client that receives the messages, or 0 for this one.
   std::vector<std::string> prefixes;
 };
 
 struct TrackingStats {
   size_t keys = 0;
-  size_t items = 0;  // Pairs of a key and a client that has read it.
+  size_t items = 0;  // The number of tracked (key, client) pairs.
   size_t prefixes = 0;
 };
 
@@ -55,15 +57,17 @@ struct TrackedClient {
 // The class is thread-safe.
 class Tracking final : public keyspace::ChangeListener {
  public:
-  // `next` receives each change first. Both arguments must outlive this object.
+  // Each change is passed to the listener `next` before it is handled here. Both arguments must
+  // outlive this object.
   Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
       : registry_(*registry), next_(*next) {}
 
-  // Registers a client, or replaces its options. `prefixes` are added to its existing ones.
+  // Registers a client, or replaces its options. `prefixes` are added to the client's existing
+  // prefixes.
   void Add(const std::shared_ptr<const TrackedClient>& client,
            std::span<const std::string> prefixes) KIWI_EXCLUDES(mu_);
   void Remove(const TrackedClient& client) KIWI_EXCLUDES(mu_);
-  // Tracks a key that the client has read. The caller holds the key's stripe.
+  // Tracks a key that the client has read. The caller must hold the key's stripe lock.
   void NoteRead(uint64_t client_id, std::string_view key) KIWI_EXCLUDES(mu_);
 
   // Sets the maximum number of tracked keys, or 0 for no limit, and enforces it. Call
@@ -72,8 +76,8 @@ class Tracking final : public keyspace::ChangeListener {
     max_keys_ = keys;
     Maintain();
   }
-  // Invalidates keys until no more than the maximum are tracked. Call this several times a second,
-  // and PushQueue::Wake afterwards.
+  // Invalidates keys until the number of tracked keys is within the limit. Call this several times
+  // a second, and call PushQueue::Wake afterwards.
   void Maintain() KIWI_EXCLUDES(mu_);
   TrackingStats stats() const KIWI_EXCLUDES(mu_);
   void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
@@ -91,8 +95,9 @@ class Tracking final : public keyspace::ChangeListener {
     std::unordered_map<std::string, Readers, StringHash, std::equal_to<>> keys KIWI_GUARDED_BY(mu);
   };
   static constexpr size_t kParts = 64;
-  // The clients of one prefix, and its pending invalidations. `changed` maps each key to the client
-  // that changed it, or to 0 if that client is not on this node.
+  // The clients that track one BCAST prefix, and the pending invalidations for that prefix.
+  // `changed` maps each key to the id of the client that changed it, or to 0 if that client is not
+  // on this node.
   struct Prefix {
     std::vector<uint64_t> clients;
     std::map<std::string, uint64_t, std::less<>> changed;
@@ -120,13 +125,14 @@ class Tracking final : public keyspace::ChangeListener {
   std::unordered_map<uint64_t, std::shared_ptr<const TrackedClient>> clients_ KIWI_GUARDED_BY(mu_);
   std::unordered_map<std::string, Prefix, StringHash, std::equal_to<>> prefixes_
       KIWI_GUARDED_BY(mu_);
-  std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // Prefix counts by length.
+  // Maps each prefix length to the number of prefixes with that length.
+  std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);
 };
 
 // --- one client ---
 
-// The CLIENT TRACKING state of one connection. It belongs to the thread that runs the client's
-// batch, or else to the client's loop.
+// The CLIENT TRACKING state of one connection. While a batch is running, only the thread that runs
+// it may use this object; otherwise only the client's net loop may.
 class ClientTracking {
  public:
   // The arguments must outlive this object.
@@ -136,10 +142,10 @@ class ClientTracking {
   ~ClientTracking() { Disable(); }
 
   bool on() const { return client_ != nullptr; }
-  // Returns true if the keys that the command or its transaction reads are tracked. Call this once
-  // per command, because it consumes a preceding CLIENT CACHING.
+  // Returns true if the keys read by this command (or by its transaction) must be tracked. Call
+  // this exactly once per command, because it consumes a preceding CLIENT CACHING.
   bool Decide(const commands::Command& command);
-  // Tracks the keys that the command has read. The caller holds their stripes.
+  // Tracks the keys that the command has read. The caller must hold their stripe locks.
   void NoteRead(const commands::Command& command, commands::Args args);
 
   // Returns null if tracking is off.
@@ -148,7 +154,7 @@ class ClientTracking {
   }
   // Returns true if CLIENT CACHING applies to the next command.
   bool caching_given() const { return caching_given_; }
-  // Returns true if the client that receives the messages has disconnected.
+  // Returns true if the REDIRECT target, which receives the invalidations, has disconnected.
   bool redirect_broken() const { return record_->Has(connection::ClientRecord::kRedirectBroken); }
   // Replaces the options, except that the prefixes are added to the existing ones.
   void Enable(TrackingOptions options);

@@ -29,9 +29,9 @@ void Fail(Context& ctx, std::string_view why) {
   ctx.session->CloseAfterReply();
 }
 
-// Refuses a replica that cannot load expiring hash fields, because it would delete its own data
-// before the load fails. The error is NOMASTERLINK, after which a replica logs the text and
-// retries; any other would make it fall back to SYNC.
+// Refuses a replica that cannot load hash fields with a TTL. Otherwise the replica would delete its
+// own data and then fail to load the RDB file. The error code is NOMASTERLINK, which makes a
+// replica log the text and retry; any other code would make it fall back to SYNC.
 void RefuseOlderReplica(Context& ctx) {
   ctx.reply.Error(
       "NOMASTERLINK A hash field has a time to live, so only Valkey 9 or later can replicate");
@@ -66,17 +66,18 @@ void SendFile(Context& ctx, const DataFile& file) {
 }
 
 void Synchronize(Context& ctx, bool partial_form) {
-  // If this node cannot catch up with the cluster, send the error on which Redis replicas retry.
+  // If this node cannot catch up with the cluster, reply with NOMASTERLINK, which makes Redis
+  // replicas retry.
   if (!ctx.server->keyspace->CatchUp().ok()) {
     return ctx.reply.Error("NOMASTERLINK Can't SYNC while not connected with my master");
   }
   ReplicaClient& replica = ctx.session->replica();
   ReplicaOptions& options = replica.options();
-  // Clients that use SYNC or want only the file are tools, and get expiring hash fields too, as
-  // they do from Valkey.
+  // A client that uses SYNC, or wants only the RDB file, is a tool rather than a replica. Like
+  // Valkey, assume that it can handle hash fields with a TTL.
   if (!partial_form || options.only_data) options.takes_field_expiry = true;
-  // Check before making the file: a refused replica retries every second, and each file costs a
-  // checkpoint.
+  // Refuse an old replica before creating the RDB file, because a refused replica retries every
+  // second, and each file costs a checkpoint.
   if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
   if (!options.only_data) replica.Follow();
   const Result<DataFile> file = ctx.server->data_files->Make(options);
@@ -84,7 +85,8 @@ void Synchronize(Context& ctx, bool partial_form) {
   if (!options.takes_field_expiry && file->has_expiring_fields) return RefuseOlderReplica(ctx);
   StreamPosition start;
   if (options.only_data) {
-    start.id = ctx.server->describe_cluster().replication_id;  // No stream has this id.
+    // No changes will follow, so report an id that belongs to no stream and cannot be resumed.
+    start.id = ctx.server->describe_cluster().replication_id;
   } else if (std::optional<StreamPosition> started = replica.Start(file->index)) {
     start = *std::move(started);
   } else {
@@ -104,8 +106,8 @@ void Sync(Context& ctx) {
   if (!ctx.session->replica().follows()) Synchronize(ctx, /*partial_form=*/false);
 }
 
-// PSYNC id offset: the replica asks for the stream from this byte on, counting from 1. A new
-// replica sends the id "?".
+// Implements PSYNC <id> <offset>. The replica asks for stream `id` starting at byte `offset`,
+// counting from 1. A new replica sends the id "?".
 void Psync(Context& ctx) {
   ReplicaClient& replica = ctx.session->replica();
   int64_t wanted = 0;
@@ -118,8 +120,8 @@ void Psync(Context& ctx) {
       replica.options().names_stream ? "+CONTINUE " + position.id + "\r\n" : "+CONTINUE\r\n";
 }
 
-// Parses the value of REPLCONF rdb-filter-only into `options`. Returns false after writing an
-// error.
+// Parses the value of REPLCONF rdb-filter-only into `options`. On failure, writes an error reply
+// and returns false.
 bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   options->keys = value.empty();
   options->functions = value.empty() || EqualsIgnoreCase(value, "functions");

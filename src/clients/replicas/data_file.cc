@@ -70,7 +70,8 @@ Result<DataFile> DataFileMaker::Make(const ReplicaOptions& options) {
     if (status.ok()) {
       KIWI_ASSIGN_OR_RETURN(reader, files->Open(kName));
     }
-    (void)files->Remove(kName);  // The open reader keeps the data.
+    // Remove the file now; the open reader can still access its contents.
+    (void)files->Remove(kName);
     KIWI_RETURN_IF_ERROR(status);
   }
   KIWI_LOG(kInfo, "data file written for a replica index={} bytes={}", checkpoint.host.meta.index,

@@ -16,23 +16,26 @@ class Node;
 
 namespace kiwi::replicas {
 
-// An RDB file of the data at one log index. Copies share the file.
+// An RDB file with the data as of one log index. Copies of this struct share the same file.
 struct DataFile {
   uint64_t index = 0;
   uint64_t bytes = 0;
   bool has_expiring_fields = false;  // Only Valkey 9 and later can load such a file.
-  // Reads a piece of the file, starting at `position`. Any thread that may block can call it.
+  // Reads a piece of the file, starting at `position`. May block, and may be called from any
+  // thread.
   std::function<Result<std::string>(uint64_t position)> read;
 };
 
 // The class is thread-safe.
 class DataFileMaker {
  public:
-  // Removes the unfinished file of an earlier process. Both arguments must outlive this object.
+  // Removes any unfinished file left by an earlier process. Both arguments must outlive this
+  // object.
   DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshots);
 
-  // Waits for a new checkpoint and converts it. The file contains every write that was applied
-  // before the call, and occupies disk space until the last copy of the result is destroyed.
+  // Waits for a new checkpoint and converts it to an RDB file. The file contains every write that
+  // was applied before the call, and occupies disk space until the last copy of the returned
+  // DataFile is destroyed.
   Result<DataFile> Make(const ReplicaOptions& options) KIWI_EXCLUDES(mu_);
 
  private:

@@ -79,8 +79,8 @@ std::optional<std::string> ReplicationStream::ReadFrom(uint64_t offset) const {
 
 namespace {
 
-// Returns true if a changed hash has expiring fields. Skips other databases: MOVE and COPY create
-// no such fields.
+// Returns true if a changed hash has fields with a TTL. Changes in other databases are skipped:
+// they come from MOVE and COPY, which only carry over existing TTLs.
 bool LeavesExpiringFields(const keyspace::Db& db, std::span<const commands::ChangedKey> changes) {
   return std::ranges::any_of(changes, [&db](const commands::ChangedKey& change) {
     const keyspace::Object* const object =
@@ -132,8 +132,8 @@ std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue
   const auto found = std::find_if(replicas_.begin(), replicas_.end(),
                                   [&](const Replica& r) { return r.queue.get() == &replica; });
   if (found == replicas_.end()) return std::nullopt;
-  // Entries are in order. Drop everything up to the last entry that the RDB file contains,
-  // including messages and pings.
+  // Drop the buffered changes that the RDB file already contains, along with the Pub/Sub messages
+  // and pings between them. The changes are in log order, so search for the last such change.
   const std::vector<Held> held = std::exchange(found->held, {});
   const auto known = std::find_if(held.rbegin(), held.rend(), [index](const Held& h) {
     return h.index != ReplicatedUnit::kNoIndex && h.index <= index;
@@ -153,8 +153,8 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
       (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
     missed = stream_->ReadFrom(position.offset);
   }
-  // Require a full sync if the missed bytes could overflow the replica's output limit. The replica
-  // would otherwise be closed and resume again forever.
+  // Require a full sync if the missed bytes could overflow the replica's output limit. Otherwise
+  // the replica would be disconnected and try to resume, over and over.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
     ++counts_.partial_syncs_refused;
@@ -271,9 +271,9 @@ ReplicationStats ReplicationFeed::GetStats() {
 
 // --- the applier ---
 
-// Queues an UNLINK after the record's earlier commands, because those may have moved the key. If
-// there are none, the UNLINK is sent as a unit of its own, so that expiry alone does not wrap a
-// command in MULTI/EXEC.
+// Replicates an expired key as an UNLINK. If the current record has already produced commands, the
+// UNLINK must follow them, because they may have moved the key. Otherwise it is sent as a separate
+// ReplicatedUnit, so that an expiry alone does not cause a command to be wrapped in MULTI/EXEC.
 void ReplicationFeed::NoteExpired(int db, std::string_view key) {
   const std::string_view command[] = {"unlink", key};
   if (noted_.size() != 0) return noted_.Add(db, command);
@@ -291,7 +291,8 @@ void ReplicationFeed::NoteExpiredFields(int db, std::string_view key,
 
 void ReplicationFeed::NoteCommand(const keyspace::Db& db,
                                   std::span<const commands::ChangedKey> changes) {
-  // The stream began while the command ran, so its effects were not collected.
+  // If the stream began while the command was running, its effects were not collected, and there is
+  // nothing to send.
   if (db.access().cause->effects == nullptr) return;
   const uint64_t index = db.access().log_index;
   // Evicted keys are sent one by one like expired keys, not as a transaction.
@@ -371,12 +372,14 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
     rows.Field("master_link_down_since_seconds", heard ? leader->lag_s : -1);
   }
   rows.Constant("slave_priority", 100);
-  rows.Field("slave_read_only", cluster.enabled);  // Standalone followers forward writes.
+  // Without cluster-enabled, followers are not read-only, because they forward writes.
+  rows.Field("slave_read_only", cluster.enabled);
   rows.Constant("replica_announced", 1);
 }
 
-// Tools subtract a replica's offset from the master's to get its lag. So each Raft follower's
-// offset is shown as `offset` minus the number of log entries by which it lags.
+// Tools compute a replica's lag by subtracting its offset from the master's. So each Raft
+// follower's offset is reported as `offset` minus the number of log entries by which the follower
+// lags.
 void AddReplicaStats(const commands::ClusterState& cluster,
                      std::span<const commands::ClientInfo> clients, uint64_t offset,
                      const metrics::Rows& rows) {

@@ -42,15 +42,17 @@ struct ReplicaOptions {
   bool only_data = false;  // Send the RDB file, but no later changes.
   bool keys = true;
   bool functions = true;
-  bool names_stream = false;  // The replica expects the stream's id after CONTINUE ("capa psync2").
-  // The replica understands hash fields that expire. Older servers would ignore those commands.
+  // The replica expects the stream id in the +CONTINUE reply ("capa psync2").
+  bool names_stream = false;
+  // The replica supports hash fields with a TTL. Older servers would ignore the commands that set
+  // one.
   bool takes_field_expiry = false;
 };
 
 // --- statistics ---
 
 struct ReplicationStats {
-  StreamPosition stream;       // The end of the stream. The id is empty if there is none.
+  StreamPosition stream;  // The current end of the stream. Its id is empty if there is no stream.
   uint64_t backlog_begin = 0;  // The offset of the oldest byte that is kept.
   uint64_t backlog_size = 0;   // The configured limit, in bytes.
   uint64_t full_syncs = 0;
@@ -61,9 +63,9 @@ struct ReplicationStats {
   uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
 };
 
-// Adds the fields of INFO replication. The leader is the master, and the other nodes and the
-// clients in `replicas` are its replicas. Offsets are indexes of the Raft log, unless this node has
-// a stream.
+// Adds the fields of INFO replication. The Raft leader is reported as the master. The other nodes,
+// and the clients in `replicas`, are reported as its replicas. Offsets refer to the replication
+// stream if this node has one, and are Raft log indexes otherwise.
 void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
                          std::span<const commands::ClientInfo> replicas, const metrics::Rows& rows);
 
@@ -81,11 +83,12 @@ struct ReplicatedUnit {
   static constexpr int kAnyDb = -1;
   static constexpr uint64_t kNoIndex = UINT64_MAX;
 
-  uint64_t index = kNoIndex;  // Their log entry, or kNoIndex for a message or a ping.
-  int first_db = kAnyDb;      // The database that the first command needs.
-  int last_db = kAnyDb;       // The database that is selected after the last command.
+  // The log index of the commands, or kNoIndex for a Pub/Sub message or a ping.
+  uint64_t index = kNoIndex;
+  int first_db = kAnyDb;  // The database that the first command needs.
+  int last_db = kAnyDb;   // The database that is selected after the last command.
   std::string commands;
-  bool has_field_expiry = false;  // The commands leave a hash with a field that expires.
+  bool has_field_expiry = false;  // After these commands, a changed hash has a field with a TTL.
 };
 
 class ReplicationStream {
@@ -99,9 +102,10 @@ class ReplicationStream {
   uint64_t end() const { return end_; }
   uint64_t backlog_begin() const { return begin_; }
   size_t backlog_bytes() const { return backlog_bytes_; }
-  // Returns the offset after the last unit with has_field_expiry, or 0.
+  // Returns the end offset of the last ReplicatedUnit that had has_field_expiry set, or 0 if there
+  // was none.
   uint64_t field_expiry_end() const { return field_expiry_end_; }
-  // Takes effect with the next unit.
+  // The new size takes effect at the next call to Add.
   void SetBacklogBytes(size_t bytes);
 
   // Appends a unit, preceded by a SELECT if needed, and returns the appended bytes.
@@ -135,21 +139,21 @@ class ReplicationFeed {
   // field gets a time to live.
   void Add(std::shared_ptr<connection::PushQueue> replica, const ReplicaOptions& options = {})
       KIWI_EXCLUDES(mu_);
-  // Starts sending the changes after log index `index`, and returns their position in the stream.
-  // Returns nullopt if the replica was dropped, because it exceeded its limit or the data were
-  // replaced.
+  // Starts sending the replica the changes made after log index `index`, and returns the stream
+  // position at which they begin. Returns nullopt if the replica has been dropped, because it
+  // exceeded its output limit or this node's data was replaced.
   std::optional<StreamPosition> Start(const connection::PushQueue& replica, uint64_t index)
       KIWI_EXCLUDES(mu_);
-  // Adds a replica that has the stream up to `position`, and sends it the rest. Returns false if it
-  // needs a full sync.
+  // Performs a partial sync: adds a replica that already has the stream up to `position`, and sends
+  // it the rest. Returns false if the replica needs a full sync.
   bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
               const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
   // Forwards a Pub/Sub message to the replicas. Call PushQueue::Wake afterwards, as after every
   // method below that sends to replicas.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
-  // Pings the replicas, which treat a silent connection as dead, and ends a stream that has had no
-  // replica for the backlog's time to live. Call this once a second.
+  // Pings the replicas, because they treat a silent connection as dead. Also ends the stream once
+  // it has had no replica for longer than the backlog's TTL. Call this once a second.
   void Maintain(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void SetPingPeriod(int64_t ms) { ping_period_ms_ = ms; }
   // Sets the size of the backlog, and how long it is kept without a replica. A `ttl_s` of 0 keeps
@@ -165,8 +169,8 @@ class ReplicationFeed {
   // --- the applier ---
   // Returns true if there is a stream, so applied writes must be reported.
   bool any() const { return any_.load(std::memory_order_relaxed); }
-  // Collects the effects of the command just applied (`db.access().cause`), for EndRecord to send.
-  // The caller must still hold the command's keyspace locks.
+  // Collects the effects of the command that was just applied (`db.access().cause`). EndRecord
+  // sends them later. The caller must still hold the command's stripe locks.
   void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)
       KIWI_EXCLUDES(mu_);
   void NoteExpired(int db, std::string_view key);
@@ -174,15 +178,17 @@ class ReplicationFeed {
   // Sends the commands collected by the Note methods as one ReplicatedUnit. Call it after each
   // record of a log entry.
   void EndRecord() KIWI_EXCLUDES(mu_);
-  // Call it after each log entry. Drops commands that were collected but not sent, because the
-  // stream began or ended in the middle of their record. No replica misses them: the RDB file of a
-  // later replica contains the whole entry.
+  // Call this after each log entry. Drops any commands that were collected but not sent, which
+  // happens if the stream began or ended in the middle of their record. No replica misses those
+  // commands, because any later replica gets an RDB file that contains the whole entry.
   void EndEntry();
-  // Ends the stream, because all data were replaced. Replicas then need a full sync.
+  // Ends the stream after this node's entire data set has been replaced. Replicas then need a full
+  // sync.
   void CloseAll() KIWI_EXCLUDES(mu_);
 
  private:
-  // A change that is sent when the replica starts, unless its RDB file contains it.
+  // A change that is buffered during a replica's full sync. Start sends it, unless the replica's
+  // RDB file already contains it.
   struct Held {
     uint64_t index = 0;   // See ReplicatedUnit::index.
     uint64_t offset = 0;  // The offset in the stream.
@@ -219,8 +225,9 @@ class ReplicationFeed {
   std::vector<Replica> replicas_ KIWI_GUARDED_BY(mu_);
   size_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 1 << 20;
   int64_t backlog_ttl_s_ KIWI_GUARDED_BY(mu_) = 3600;
-  uint64_t followed_to_ KIWI_GUARDED_BY(mu_) = 0;  // The highest offset that a replica may have.
-  // When the last replica left, or 0 while there is one.
+  // The highest stream offset that any replica may have received.
+  uint64_t followed_to_ KIWI_GUARDED_BY(mu_) = 0;
+  // When the last replica disconnected, or 0 while any replica is connected.
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
   bool sent_ KIWI_GUARDED_BY(mu_) = false;        // Data were sent since the last Maintain.
@@ -229,8 +236,9 @@ class ReplicationFeed {
 
 // --- one client ---
 
-// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: only the thread that
-// runs the client's commands may use it, or the client's net loop while none is running.
+// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: while the client's
+// commands are running, only the thread that runs them may use this object; otherwise only the
+// client's net loop may.
 class ReplicaClient {
  public:
   // The arguments must outlive this object.
@@ -254,8 +262,8 @@ class ReplicaClient {
     Begin();
     feed_.Add(pushes_.Open(), options_);
   }
-  // Starts the stream after the data as of log entry `index`, and returns its position. Returns
-  // nullopt if the feed has dropped the replica since Follow.
+  // Starts sending the changes made after log entry `index`, and returns the stream position at
+  // which they begin. Returns nullopt if the feed has dropped the replica since Follow.
   std::optional<StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());

@@ -1,5 +1,6 @@
-// Implements SENTINEL, with which clients in Sentinel mode find the leader and follow it after a
-// failover. Every node answers for the whole cluster, from its own view of the membership.
+// Implements the SENTINEL command, which Sentinel-aware clients use to find the leader and to
+// follow it after a failover. Every node answers for the whole cluster, from its own view of the
+// membership.
 #include "clients/sentinel/commands.h"
 
 #include <string>
@@ -16,11 +17,12 @@ namespace {
 
 using resp::ReplyWriter;
 
-// Clients read this as the time after which a silent master counts as down.
+// Reported to clients as the time after which an unresponsive master is considered down.
 constexpr int64_t kDownAfterMs = 1000;
 constexpr std::string_view kNoSuchMaster = "ERR No such master with that name";
 
-// One instance as Sentinel describes it: names and values, all of them strings.
+// Describes one instance in Sentinel's format: a list of field names and values, all of them
+// strings.
 class Fields {
  public:
   void Add(std::string_view name, std::string value) {
@@ -118,7 +120,8 @@ struct SentinelCall {
   ReplyWriter& reply;
 };
 
-// Returns false, after an error reply, if the argument does not name this cluster.
+// Checks that the master name in the command is this cluster's. If not, writes an error reply and
+// returns false.
 bool IsNamed(const SentinelCall& call) {
   if (call.args[2] == call.cluster.sentinel_name) return true;
   call.reply.Error(kNoSuchMaster);

@@ -1,4 +1,5 @@
-// Answers SENTINEL from a description of the cluster, for the data port and for the Sentinel port.
+// Answers the SENTINEL command from a ClusterState. Used by both the data port and the Sentinel
+// port.
 #pragma once
 
 #include "commands/core/cluster_state.h"
@@ -7,8 +8,9 @@
 
 namespace kiwi::commands {
 
-// Writes one reply. `args` must name a subcommand of SENTINEL and have its arity. The other nodes
-// are listed as Sentinels at their client port plus `port_offset`.
+// Writes the reply to one SENTINEL command. `args` must name a valid subcommand and have the right
+// number of arguments. The other nodes are listed as Sentinels, each at its client port plus
+// `port_offset`.
 void AnswerSentinel(Args args, const ClusterState& cluster, int port_offset,
                     resp::ReplyWriter& reply);
 

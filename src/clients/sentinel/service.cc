@@ -23,7 +23,8 @@ namespace {
 
 using commands::CommandTable;
 
-// The port may have no password, so these limits keep a client's memory small.
+// The Sentinel port may be open without a password, so these limits bound the memory that a client
+// can use.
 constexpr resp::ParserLimits kRequestLimits = {
     .max_bulk_bytes = 1024, .max_multibulk = 64, .max_inline_bytes = 4096};
 constexpr size_t kSubscriptionsMax = 64;
@@ -120,7 +121,8 @@ void SentinelSession::OnInput(net::Connection& connection) {
 void SentinelSession::OnDrained(net::Connection& connection) {
   connection.ResumeReading();
   OnInput(connection);
-  connection.loop().Wake();  // The loop may have flushed already, so run it again.
+  // This iteration of the loop may already have flushed its output, so trigger another one.
+  connection.loop().Wake();
 }
 
 void SentinelSession::OnClosed(net::Connection&, const Status&) {

@@ -1,7 +1,8 @@
 // Serves the Sentinel port, and publishes cluster events such as +switch-master to its clients.
 //
-// A session has no access to the keyspace, the users, the channels or the clients of the data port.
-// It sees only a description of the cluster, so no command can leak data or change the server.
+// A Sentinel session has no access to the keyspace, or to the data port's ACL users, channels and
+// clients. It sees only a description of the cluster, so no command can leak data or change the
+// server.
 #pragma once
 
 #include <cstdint>
@@ -37,8 +38,8 @@ struct SentinelIdentity {
 // One client of the Sentinel port. Only the thread of the connection's net loop may use it.
 class SentinelSession final : public net::Connection::Handler, private commands::Handshake {
  public:
-  // Becomes the handler of `connection`. `identity` must outlive the session. The session calls
-  // `on_closed` last, so the callback may destroy it.
+  // Installs this session as the handler of `connection`. `identity` must outlive the session.
+  // Calling `on_closed` is the session's last action, so the callback may destroy the session.
   SentinelSession(const SentinelIdentity* identity, net::Connection* connection, uint64_t id,
                   std::function<void()> on_closed);
 
@@ -50,7 +51,8 @@ class SentinelSession final : public net::Connection::Handler, private commands:
   void OnInput(net::Connection& connection) override;
   void OnDrained(net::Connection& connection) override;
   void OnEndOfInput(net::Connection& connection) override { connection.CloseAfterFlush(); }
-  void OnMoveWanted(net::Connection&, net::Loop&) override {}  // Its loop is never removed.
+  // Sentinel connections never move, because their net loop is never removed.
+  void OnMoveWanted(net::Connection&, net::Loop&) override {}
   void OnClosed(net::Connection& connection, const Status& reason) override;
 
  private:
@@ -115,7 +117,8 @@ class SentinelService {
 
   // Answers the client until its connection closes, and then calls `on_closed`.
   void Serve(net::Connection* connection, std::function<void()> on_closed);
-  // Sends the message to the subscribers of `channel` that use TLS, or to those that do not.
+  // Sends the message to the subscribers of `channel`: only to TLS clients if `tls` is true, and
+  // otherwise only to non-TLS clients.
   void Publish(std::string_view channel, std::string_view message, bool tls);
 
  private:

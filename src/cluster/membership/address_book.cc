@@ -92,7 +92,7 @@ void AddressBook::OnRecord(raft::NodeId from, std::string_view payload) {
   const bool relayed = record->id != from;
   {
     MutexLock lock(mu_);
-    // A member's own report takes precedence over a relayed one.
+    // Ignore a relayed record if the member is connected and has reported its own.
     if (relayed && connected_.contains(record->id)) return;
     if (!relayed) connected_.insert(from);
   }
@@ -150,8 +150,9 @@ raft::LogIndex AddressBook::membership_index() const {
   return membership_index_;
 }
 
-// Returns true if the member is connected to this node and reports an address that the membership
-// lacks. Two members that have both moved can only find each other through a third one.
+// Returns true if the member is connected to this node and reports an address that is not in the
+// membership. Such records are relayed, because two members that have both changed address can only
+// find each other through a third.
 bool AddressBook::HasMoved(const raft::Member& record) const {
   return connected_.contains(record.id) &&
          std::ranges::none_of(members_, [&record](const raft::Member& member) {
@@ -168,8 +169,8 @@ void AddressBook::Relay(const raft::Member& record) {
   }
 }
 
-// Drops the reported record of a member that was removed, or whose address an operator has changed
-// since the report.
+// Drops a member's self-reported record if the member has been removed, or if an operator has
+// changed its address since the report.
 void AddressBook::DropStaleRecord(const raft::Member& before, const raft::Member* now) {
   std::erase_if(reported_, [&](const raft::Member& record) {
     if (record.id != before.id) return false;
@@ -226,13 +227,15 @@ void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payloa
   if (!now || !WasRemoved(*now, self_)) return;
   if (now->index < addresses_->membership_index()) return;
   if (now->generation != node_->membership().generation) return;
-  // The leader's notice is trusted like its entries. Any other notice counts as one refusal.
+  // Trust a removal notice from the leader, just as its log entries are trusted. A notice from any
+  // other node only counts as one refusal.
   from == node_->leader() ? Retire(from) : OnRefused(from);
 }
 
 void RemovalDetector::OnRefused(raft::NodeId by) {
-  // While the known leader accepts this node, a refusing peer must be out of date, so ignore it.
-  // Check refused_by_, because a learner keeps its leader even after that leader has refused it.
+  // Ignore the refusal while the leader still accepts this node, because the refusing peer must be
+  // out of date. Look the leader up in refused_by_, because a learner remembers its leader even
+  // after being refused by it.
   if (const raft::NodeId leader = node_->leader(); leader != raft::kNoNode && leader != by) {
     MutexLock lock(mu_);
     if (!refused_by_.contains(leader)) return;

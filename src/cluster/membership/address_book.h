@@ -1,9 +1,10 @@
-// Tracks the addresses of the other nodes, keeps the transport's table of peers up to date, and
-// notices when the cluster has removed this node.
+// Tracks the addresses of the other nodes, keeps the transport's peer table up to date, and notices
+// when the cluster has removed this node.
 //
-// The membership alone cannot supply the addresses, because changing it needs a leader, and
-// electing a leader needs addresses. So each node also reports its own record to the nodes to which
-// it connects. They use the record at once, and the leader later stores it in the membership.
+// The membership alone cannot supply the addresses, because changing the membership needs a leader,
+// and electing a leader needs addresses. So each node also sends its own member record to every
+// node that it connects to. The receivers use the record immediately, and the leader later stores
+// it in the membership.
 #pragma once
 
 #include <atomic>
@@ -23,33 +24,35 @@ class Node;
 
 namespace kiwi::membership {
 
-// Thread-safe. No method waits or takes a lock of the Raft node.
+// Thread-safe. No method blocks or takes any of the Raft node's locks.
 class AddressBook {
  public:
   // All pointers must outlive the object.
   AddressBook(const ClusterOptions* options, raft::Node* node, raft::Transport* transport,
               Clock* clock);
 
-  // Replaces the list of members. A leader notifies the nodes that are no longer in it. A node that
-  // was itself removed (`self_removed`) never tells others that they were removed.
+  // Replaces the member list. If this node is the leader, it notifies the nodes that have been
+  // removed. If this node was itself removed (`self_removed`), it never sends such notices.
   void SetMembership(const raft::Membership& membership, bool self_removed) KIWI_EXCLUDES(mu_);
   // Disconnects from all members permanently.
   void Clear() KIWI_EXCLUDES(mu_);
   // Disconnects from removed nodes once they have had time to receive the notice of their removal.
   void ExpireRemoved() KIWI_EXCLUDES(mu_);
 
-  // Sends a newly connected peer this node's record, and the records of members that have moved.
+  // Sends this node's member record to a newly connected peer, along with the records of members
+  // whose address has changed.
   void SendRecords(raft::NodeId peer) KIWI_EXCLUDES(mu_);
   // Handles a kMemberKind message, in which a peer reports its own raft::Member record or relays
-  // another's.
+  // another member's record.
   void OnRecord(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Notes that the service stream from `peer` has closed.
   void OnPeerDisconnected(raft::NodeId peer) KIWI_EXCLUDES(mu_);
-  // Uses the address in `member` from now on, although the membership does not have it yet.
+  // Starts using the address in `member` immediately, before it is stored in the membership.
   void AddRecord(const raft::Member& member) KIWI_EXCLUDES(mu_);
 
-  // Admits a peer that is not in this node's membership, if the peer has a newer membership that
-  // includes this node. Such a peer joined or rejoined while this node was down, and may lead now.
+  // Admits a peer that is missing from this node's membership, provided that the peer has a newer
+  // membership that includes this node. Such a peer joined or rejoined while this node was down,
+  // and may now be the leader.
   void AddIfNewer(const raft::PeerIdentity& peer) KIWI_EXCLUDES(mu_);
   // Returns true if the peer was admitted by AddIfNewer, and not by this node's membership.
   bool IsNewer(raft::NodeId id) const KIWI_EXCLUDES(mu_);
@@ -76,7 +79,8 @@ class AddressBook {
   raft::Node* const node_;
   raft::Transport* const transport_;
   Clock* const clock_;
-  std::atomic<bool> any_newer_{false};  // Lets IsNewer skip the lock for almost all messages.
+  // True if newer_ is not empty. Lets IsNewer skip the lock for almost all messages.
+  std::atomic<bool> any_newer_{false};
 
   mutable Mutex mu_;
   bool cleared_ KIWI_GUARDED_BY(mu_) = false;
@@ -90,28 +94,29 @@ class AddressBook {
   std::vector<raft::PeerIdentity> newer_ KIWI_GUARDED_BY(mu_);
 };
 
-// Detects that the cluster has removed this node, or has replaced its disk, and then retires the
-// node.
+// Detects that the cluster has removed this node or replaced its disk, and then retires the node.
 //
-// A removed node keeps responding until another member confirms the removal. The change may not be
-// durable on the others yet, and after a restart they would need this node's vote.
+// A removed node keeps responding until another member confirms the removal. Until then, the
+// membership change may not be durable on the other members, and if they restarted, they would need
+// this node's vote.
 //
-// Thread-safe. No method waits. Only OnMembership() and removed() may be called under the Raft
+// Thread-safe. No method blocks. Only OnMembership() and removed() may be called under the Raft
 // node's locks.
 class RemovalDetector {
  public:
   // All pointers must outlive the object.
   RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses);
 
-  // Checks whether this node's new membership still includes it.
+  // Called when the membership changes. Checks whether this node is still a member.
   void OnMembership(const raft::Membership& membership);
   // Handles a kRemovedKind message, in which a peer sends a membership that no longer includes this
   // node.
   void OnRemovalNotice(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
-  // Notes that a peer has refused this node's connection. A node that was removed while it was down
-  // learns of it this way.
+  // Notes that a peer has refused this node's connection. This is how a node finds out that it was
+  // removed while it was down.
   void OnRefused(raft::NodeId by) KIWI_EXCLUDES(mu_);
-  // Notes that a peer has accepted this node's connection, which cancels its earlier refusal.
+  // Notes that a peer has accepted this node's connection. Any earlier refusal by that peer is
+  // forgotten.
   void OnAccepted(raft::NodeId by) KIWI_EXCLUDES(mu_);
 
   // Returns true once this node knows that it is no longer a member.

@@ -45,8 +45,8 @@ std::map<uint64_t, size_t> ChecksumJudge::CountVotes(const ChecksumSample& own,
 }
 
 // Searches backwards for the newest sample on which a majority agrees, and returns kDiverged if
-// this node differs from it. Differences in later samples, which have no majority, can only give
-// kDisputed.
+// this node's checksum differs there. Later samples have no majority, so a difference in them can
+// only result in kDisputed.
 ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& own,
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {
@@ -75,8 +75,8 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
 bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) const {
   return std::ranges::any_of(reports_, [&](const auto& known) {
     const ChecksumSample& theirs = known.second.report.samples.back();
-    // Both nodes must have applied the later of the two start indexes. A node that has not may yet
-    // restart its checksum at that index by itself.
+    // Require that both nodes have applied the later of the two start indexes. A node that is still
+    // behind that index may restart its checksum there anyway, once it catches up.
     return IsWitness(known.first, now_ms) && theirs.since != latest.since &&
            std::max(theirs.since, latest.since) <= std::min(theirs.index, latest.index);
   });

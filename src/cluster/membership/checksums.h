@@ -1,5 +1,5 @@
-// Detects diverged data (docs/decisions/052-divergence-checks.md). Members exchange running
-// checksums of their writes, and each node compares its own with the majority's.
+// Detects data divergence (docs/decisions/052-divergence-checks.md). Members exchange running
+// checksums of their writes, and each node compares its own checksum with the majority's.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@ namespace kiwi::membership {
 
 // Sent by each member to all others a few times a second.
 struct ChecksumReport {
-  bool diverged = false;                          // The sender knows that its data are wrong.
+  bool diverged = false;  // The sender knows that its own data has diverged.
   std::vector<keyspace::ChecksumSample> samples;  // at least one; oldest first
 
   bool Valid() const {
@@ -31,19 +31,19 @@ struct ChecksumReport {
 // is not thread-safe.
 class ChecksumJudge {
  public:
-  // A silent member's report is ignored after this time.
+  // A report is ignored once it is older than this.
   static constexpr int64_t kReportLifeMs = 5000;
-  // A difference without a majority counts as a dispute after this time.
+  // If checksums differ for this long and no value has a majority, the outcome is kDisputed.
   static constexpr int64_t kDisputeAfterMs = 2000;
 
   enum class Outcome : uint8_t {
-    kAgreed,    // This node agrees with a majority of the voters, or knows no lasting difference.
-    kDiverged,  // A majority of the voters agrees on another value.
+    kAgreed,    // This node matches a majority of the voters, or no difference has persisted.
+    kDiverged,  // A majority of the voters agrees on a checksum that differs from this node's.
     kDisputed,  // Voters differ, and no majority agrees.
   };
   struct Verdict {
     Outcome outcome = Outcome::kAgreed;
-    raft::LogIndex index = 0;  // first differing sample, unless kAgreed
+    raft::LogIndex index = 0;  // The log index of the first differing sample. Unused for kAgreed.
   };
 
   explicit ChecksumJudge(raft::NodeId self) : self_(self) {}
@@ -53,8 +53,8 @@ class ChecksumJudge {
   // Compares this node's samples, oldest first, with the reports. Call several times a second.
   Verdict Judge(const std::vector<keyspace::ChecksumSample>& own,
                 const std::vector<raft::NodeId>& voters, int64_t now_ms);
-  // Returns true if a member's checksum starts at another log index than `latest`, so the two
-  // cannot be compared.
+  // Returns true if the checksums must be restarted: some member's checksum starts at a different
+  // log index than `latest`, so the two cannot be compared.
   bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
   // Returns true if the member's report takes part in comparisons: it is recent, and the member has
   // not diverged.
@@ -66,8 +66,7 @@ class ChecksumJudge {
     int64_t at_ms = 0;
   };
 
-  // Returns, for each checksum value, the number of voters that report it at the log index of
-  // `own`.
+  // Counts how many voters report each checksum value at the log index of the sample `own`.
   std::map<uint64_t, size_t> CountVotes(const keyspace::ChecksumSample& own,
                                         const std::vector<raft::NodeId>& voters,
                                         int64_t now_ms) const;
@@ -77,8 +76,8 @@ class ChecksumJudge {
   std::optional<int64_t> differing_since_ms_;
 };
 
-// Sends this node's checksums to the other members, and keeps their reports until they are judged.
-// Thread-safe. No method waits.
+// Sends this node's checksums to the other members, and stores their reports until TakeReports
+// collects them. Thread-safe. No method blocks.
 class ChecksumExchange {
  public:
   // The transport must outlive every call.

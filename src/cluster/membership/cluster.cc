@@ -21,8 +21,8 @@ void LagTimes::AddSample(int64_t now_ms, raft::LogIndex last_index) {
   if (samples_.size() > kSamplesMax) DropOneSample(now_ms);
 }
 
-// Drops the sample whose removal leaves the smallest gap relative to its age. So the oldest sample
-// stays, and the error of a reported lag is a small fraction of that lag.
+// Drops the sample whose removal leaves the smallest gap relative to the sample's age. This always
+// keeps the oldest sample, and keeps the error in a reported lag to a small fraction of that lag.
 void LagTimes::DropOneSample(int64_t now_ms) {
   size_t best = 0;
   double best_share = 0;
@@ -41,9 +41,9 @@ PeerLag LagTimes::LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms,
   MutexLock lock(mu_);
   raft::LogIndex has = peer.match;
   if (peer.match == 0) {
-    // The peer has acknowledged nothing to this leader, so estimate the end of its log. It lies
-    // before the entry that the leader sends next, and no later than the end of this node's log
-    // when the peer fell silent.
+    // The peer has not acknowledged anything to this leader, so estimate where its log ends. The
+    // end must be before the next entry that the leader will send, and no later than the end of
+    // this node's log at the time of the last contact with the peer.
     has = peer.next - 1;
     const auto silent = std::ranges::lower_bound(samples_, heard_ms, {}, &Sample::ms);
     if (heard_ms >= 0 && silent != samples_.end()) has = std::min(has, silent->index);
@@ -60,7 +60,7 @@ PeerLag LagTimes::LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms,
 
 namespace {
 
-// Fills in the options that follow from the node's log and from its own record.
+// Fills in the options that are derived from the node's log and from its own member record.
 ClusterOptions CompleteOptions(ClusterOptions options, const raft::Node& node) {
   options.self.disk_id = options.transport.disk_id = node.disk_id();
   options.transport.announced_host = options.self.raft_host;

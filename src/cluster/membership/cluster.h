@@ -1,5 +1,5 @@
-// Creates, starts and stops the parts that connect a node with its cluster (see README.md). The
-// object exists only if raft.port is set.
+// Creates, starts and stops the components that connect a node to its cluster (see README.md). A
+// Cluster object exists only if raft.port is set.
 #pragma once
 
 #include <atomic>
@@ -35,10 +35,11 @@ struct PeerLag {
 // Thread-safe. All times come from one monotonic clock.
 class LagTimes {
  public:
-  // Records the log's length. Call a few times per second, also on followers, because they may
-  // become the leader.
+  // Records the log's current length. Call this a few times per second, even on a follower, because
+  // it may become the leader.
   void AddSample(int64_t now_ms, raft::LogIndex last_index) KIWI_EXCLUDES(mu_);
-  // Returns the lag of a peer of this leader. `heard_ms` is the last contact with the peer, or -1.
+  // Returns how far `peer` lags behind this node, which is the leader. `heard_ms` is the time of
+  // the last contact with the peer, or -1 if unknown.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms, raft::LogIndex last_index,
                 int64_t now_ms) const KIWI_EXCLUDES(mu_);
 
@@ -70,8 +71,8 @@ class Cluster {
   void Interrupt() { stopping_ = true; }
   // Stops all threads. Call before the node's Stop.
   void Stop();
-  // Drops removed peers and samples lag. A leader also makes automatic membership changes. Call a
-  // few times per second, on one thread.
+  // Disconnects from removed peers, and samples the log length for lag reports. On the leader, also
+  // makes automatic membership changes. Call this a few times per second, on one thread.
   void Maintain();
   // Returns how far a peer in NodeStatus::peers lags behind. Thread-safe.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;

@@ -19,8 +19,8 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
-// Records the feature level of this build for a node without peers. Members of a larger cluster
-// announce theirs (cluster/membership/address_book.h).
+// Records this build's feature level in the membership of a node without peers. In a larger
+// cluster, members announce their levels instead (cluster/membership/address_book.h).
 void RecordFeatureLevel(raft::Node& node) {
   std::optional<raft::Member> own = node.FindMember(node.id());
   if (!own || own->feature_level == node.options().feature_level) return;
@@ -47,11 +47,12 @@ bool IsOnlyMember(request::Engine& engine) {
          status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
 
-// Changes the `named` settings through the log, all or none. Blocks until the change is applied.
+// Atomically changes the settings for which `named` returns true, through the log. Blocks until the
+// change is applied.
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
                       FunctionRef<bool(const Setting&)> named) {
-  // Log unchanged values too: this node's copy may be out of date, or other shards may lack the
-  // value.
+  // Write the values to the log even if they look unchanged: this node's copy may be out of date,
+  // or other shards may lack them.
   std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
     if (!named(setting)) continue;
@@ -127,8 +128,8 @@ Status ClusterConfig::PresumeNewestUsers() {
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // A sole voter needs no scan of the log: it applies all entries before serving, unless it is
-  // stuck at a record.
+  // Scan the log for ACL user changes. A sole voter can skip this, because it applies all entries
+  // before serving, unless it is stuck at a record that it cannot apply.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.failures != 0) {
@@ -148,8 +149,8 @@ void ClusterConfig::ApplyIfAlone() {
     users_.NoteCaughtUp();
   }
   if (!alone || engine_.keyspace().slots().sharded()) {
-    // Enforce the configured default user until the cluster has one, or this node would give every
-    // client full access.
+    // Enforce the configured `default` ACL user until the cluster has its own. Otherwise this node
+    // would give every client full access.
     configured_users_.HoldDefault();
     return;
   }
@@ -213,7 +214,7 @@ void ClusterConfig::Compare() {
     }
   }
   if (engine_.node().is_leader()) return ProposeFirstUsers();
-  step_ = Step::kAsk;  // Ask again later: the leader will propose its users.
+  step_ = Step::kAsk;  // Check again later: the leader will propose its configured ACL users.
 }
 
 void ClusterConfig::ReportSettings() {

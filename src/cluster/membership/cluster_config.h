@@ -1,19 +1,19 @@
-// Brings the replicated part of this node's configuration into the log: the settings
+// Writes the replicated part of this node's configuration to the log: the settings
 // (keyspace/settings.h) and the ACL users.
 //
 // A node without peers applies its configuration at every start. A new cluster takes the
-// configuration of its first leader. From then on only commands change the cluster's settings and
-// users, and a node whose configuration differs logs a warning. Applying the files instead would
-// revive a revoked user whenever a member starts with an old file. In a sharded cluster, even a
-// shard's only node counts as having peers.
+// configuration of its first leader. From then on, only commands change the cluster's settings and
+// users, and a node with a different configuration merely logs a warning. If members applied their
+// configuration files instead, starting one with an old file would revive revoked users. In a
+// sharded cluster, even a shard's only node counts as having peers.
 //
-// If a cluster starts empty with several nodes, its first leader's first entry holds the settings
-// and users, so no request runs under the defaults. Any other new cluster has settings from the
-// start, but may lack users.
+// If a cluster starts empty with several nodes, the first leader puts the settings and users into
+// its first entry, so that no request runs under the defaults. Any other new cluster has settings
+// from the start, but may lack users.
 //
-// To compare its configuration with the cluster's, a node first passes a read barrier, so that it
-// has all acknowledged changes. If the cluster has no users yet, the leader proposes its own, and
-// every node passes the barrier again.
+// Before comparing its configuration with the cluster's, a node passes a read barrier, so that it
+// has applied all acknowledged changes. If the cluster has no users yet, the leader proposes its
+// own configured users, and every node passes the barrier again.
 #pragma once
 
 #include <atomic>
@@ -36,7 +36,8 @@ namespace kiwi::membership {
 // One thread at a time may call the methods.
 class ClusterConfig final : private raft::ReadWaiter {
  public:
-  // The collaborators must outlive the object. `settings` are those of this node's configuration.
+  // The pointers must outlive the object. `settings` holds the values from this node's
+  // configuration.
   ClusterConfig(request::Engine* engine, acl::AclUsers* users,
                 acl::ConfiguredUsers* configured_users, const keyspace::KeyspaceOptions& settings)
       : engine_(*engine),
@@ -44,16 +45,18 @@ class ClusterConfig final : private raft::ReadWaiter {
         configured_users_(*configured_users),
         settings_(settings) {}
 
-  // Makes CONFIG show the cluster's settings and users, and change them through the log.
+  // Connects the CONFIG command to the replicated settings and ACL users, so that it shows the
+  // cluster's values and changes them through the log.
   void Bind(config::Config* config);
-  // Gives the engine the first commands of a new cluster, and chooses the users that authenticate
-  // clients until the node has caught up. Call it before the node starts.
+  // Gives the engine the commands with which a new cluster's log begins, and chooses the ACL users
+  // against which clients authenticate until the node has caught up. Call this before the node
+  // starts.
   Status Prepare();
-  // Applies the configuration if this node has no peers. Call it after the node starts, before it
-  // serves. May block.
+  // Applies the configuration if this node has no peers. Call this after the node has started, but
+  // before it serves clients. May block.
   void ApplyIfAlone();
-  // Continues comparing this node's configuration with the cluster's. Call it a few times a second.
-  // Never blocks.
+  // Runs the next step of comparing this node's configuration with the cluster's. Call this a few
+  // times a second. Never blocks.
   void Maintain();
 
  private:
@@ -67,14 +70,16 @@ class ClusterConfig final : private raft::ReadWaiter {
   void ReadRefused() override { step_ = Step::kAsk; }
 
   std::vector<std::string> FirstUsersCommand() const;
-  // Chooses the users that authenticate clients until the node has caught up: the newest ones in
-  // the log, or else the configured ones. A node under repair keeps its previous users.
+  // Chooses the ACL users against which clients authenticate until the node has caught up: the
+  // newest ones in the log or, if there are none, the configured ones. A node under repair keeps
+  // its previous users.
   Status PresumeNewestUsers();
   void ApplySettings();
   void ApplyUsers();
   void Compare();
   void ReportSettings();
-  // Logs how the configured users differ from the cluster's. The caller holds a stripe.
+  // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe
+  // lock.
   void ReportUsers();
   void ProposeFirstUsers();
 
@@ -85,9 +90,9 @@ class ClusterConfig final : private raft::ReadWaiter {
   std::atomic<Step> step_{Step::kAsk};
 };
 
-// Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a
-// transaction can contain it. Returns an empty vector for any other command, and for the setting
-// `databases`, because the transaction's other commands depend on it.
+// Translates a valid CONFIG SET that names only replicated settings into an internal write command,
+// so that it can be part of a transaction. Returns an empty vector for any other command. The
+// setting `databases` is also excluded, because the transaction's other commands depend on it.
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args);
 
 }  // namespace kiwi::membership

@@ -29,8 +29,8 @@ Status RefuseItem(std::string_view what, std::string_view why) {
   return {StatusCode::kConfig, fmt::format("\"{}\" {}", what, why)};
 }
 
-// Parses host:port, and refuses wildcard hosts. `text` is the last part of the list item `whole`,
-// which errors quote.
+// Parses `text` as host:port, and rejects wildcard hosts. `whole` is the list item that ends in
+// `text`, and is quoted in error messages.
 Result<Address> ParseReachable(std::string_view text, std::string_view whole) {
   Result<Address> address = ParseAddress(text);
   if (!address.ok()) return RefuseItem(whole, "is not host:port with a port from 1 to 65535");
@@ -72,8 +72,8 @@ Result<std::vector<Item>> ParseList(std::string_view text,
   return items;
 }
 
-// Returns why these members cannot bootstrap a cluster that includes node `self`, or an empty
-// string.
+// Checks that these members can bootstrap a cluster that includes node `self`. Returns the reason
+// if they cannot, and otherwise an empty string.
 std::string FindMembersError(const std::vector<raft::PeerAddress>& members, uint64_t self) {
   if (members.empty()) return {};
   for (size_t i = 0; i < members.size(); ++i) {
@@ -187,8 +187,8 @@ std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
                   "a port from 1 to 65535", kJoin};
 }
 
-// Demands a long raft.secret if other machines can reach the Raft port. One recorded handshake lets
-// an attacker guess a short secret offline, and then act as a node.
+// Requires a long raft.secret if other machines can reach the Raft port. An attacker who records a
+// single handshake could guess a short secret offline, and then impersonate a node.
 std::optional<Conflict> FindSecretConflict(const MemberOptions& o) {
   constexpr size_t kSecretBytesMin = 32;
   if (o.port == 0 || o.insecure || IsLoopbackAddress(o.bind)) return std::nullopt;
@@ -234,8 +234,8 @@ bool IsLocalAddress(const net::SocketAddress& address) {
   return bound;
 }
 
-// Returns true if a listener on `bind`, one address of the option bind or raft.bind, accepts
-// connections to the numeric address `host`.
+// Returns true if a listener bound to `bind` accepts connections to the numeric address `host`.
+// `bind` is one address from the `bind` or `raft.bind` option.
 bool AcceptsAt(std::string bind, const std::string& host) {
   if (bind.starts_with('-')) bind.erase(0, 1);
   const std::optional<net::SocketAddress> wanted = net::ParseSocketAddress(host, 0);
@@ -476,7 +476,7 @@ identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
 
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured) {
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
-  // Opening the engine reports a damaged identity file later.
+  // Ignore a damaged identity file here; it is reported later, when the engine is opened.
   if (!stored.ok() || !stored->token) return configured;
   if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;
   return Status(StatusCode::kConfig,
@@ -507,8 +507,8 @@ void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster) {
   std::vector<raft::PeerAddress> known = cluster->addresses;
   const raft::Member* record = stored.Find(self.id);
   if (record != nullptr) known.push_back({self.id, record->raft_host, record->raft_port});
-  // Use only a name with this node's port: one with another port belongs to a proxy, or to an
-  // earlier configuration.
+  // Use a host name only if it is listed with this node's Raft port. A name with another port
+  // belongs to a proxy, or to an earlier configuration.
   const auto named = std::ranges::find_if(known, [&self](const raft::PeerAddress& address) {
     return address.id == self.id && address.port == self.raft_port &&
            !IsNumericAddress(address.host);

@@ -18,7 +18,7 @@
 
 namespace kiwi::membership {
 
-// The options of a member as the configuration gives them. MemberRows has their descriptions.
+// A member's options, as read from the configuration. MemberRows describes each option.
 struct MemberOptions {
   raft::NodeId id = 0;
   std::string bind;
@@ -36,7 +36,7 @@ struct MemberOptions {
   int announce_port = 0;
   bool cluster_enabled = false;
 
-  // The cluster-announce options, for clients.
+  // The cluster-announce-* options: the address that this node announces to clients.
   struct {
     std::string ip;
     std::string hostname;
@@ -56,30 +56,30 @@ struct MemberOptions {
 };
 
 config::Rows MemberRows(MemberOptions& o);
-// Returns the first conflict among the options. The other functions that take MemberOptions require
-// that there is none.
+// Returns the first conflict among the options. All other functions that take MemberOptions require
+// conflict-free options.
 std::optional<config::Conflict> FindConflict(const MemberOptions& o);
 
 // Parses a list like "1@host:port,2@[::1]:port". Returns kConfig, naming the malformed item.
 Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 
-// Returns the member record that this node announces. `port` and `tls_port` are its ports for
-// clients. The id comes from the configuration, not from the data directory.
+// Returns the member record that this node announces. `port` and `tls_port` are the node's client
+// ports. The id comes from the configuration, not from the data directory.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
 // Returns the nodes that an uninitialized node contacts in order to join. The hosts of a NodeSet
 // are left out, because they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
-// Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is
-// another node's.
+// Returns the node id stored in `dir`, or `configured` if none is stored. Returns kConfig if `dir`
+// belongs to another node.
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
 
 struct NodeSetOptions {
-  std::string host_pattern;  // empty if the node belongs to no set
+  std::string host_pattern;  // Empty if the node is not part of a NodeSet.
   std::string size_file;
-  size_t size = 0;  // the size when the node started
+  size_t size = 0;  // The number of nodes in the set when this node started.
 };
 
-// Reads the number of nodes from raft.size-file. Returns kConfig unless it is from 3 to
+// Reads the number of nodes from raft.size-file. Returns kConfig unless the number is between 3 and
 // identity::kMembersMax.
 Result<size_t> ReadNodeSetSize(const std::string& path);
 
@@ -92,7 +92,8 @@ class NodeSet {
 
   bool enabled() const { return !options_.host_pattern.empty(); }
   size_t size() const { return size_; }
-  // Rereads the file, and keeps the old size if that fails. May block. Call on one thread.
+  // Rereads raft.size-file, and keeps the old size if that fails. May block. Always call this from
+  // the same thread.
   void Refresh();
 
   // Returns true if the host fits the pattern, but its number is size() or higher.
@@ -110,10 +111,11 @@ struct ClusterOptions {
   raft::Member self;  // the record that this node announces
   raft::TransportOptions transport;
   raft::SnapshotTransferOptions transfer;
-  // Configured addresses (raft.initial-members), tried in turn with the recorded ones.
+  // The addresses from raft.initial-members. Connection attempts alternate between these and the
+  // addresses recorded in the membership.
   std::vector<raft::PeerAddress> addresses;
-  // The newest membership known at the start (DataDir::remembered_membership). It may be newer than
-  // the log's.
+  // The newest membership known at startup (DataDir::remembered_membership). It may be newer than
+  // the membership in the log.
   raft::Membership remembered;
   NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
@@ -122,14 +124,14 @@ struct ClusterOptions {
 // Builds the options of class Cluster from the configuration. Fails if raft.size-file is unusable.
 Result<ClusterOptions> MakeClusterOptions(const MemberOptions& o, const raft::Member& self);
 
-// Makes the node announce the host name under which its cluster knows it, because a name stays
-// valid when the machine gets another address. The name comes from raft.initial-members or from the
+// Makes the node announce the host name that its cluster already knows it by, because a name stays
+// valid when the machine's IP address changes. The name comes from raft.initial-members or from the
 // stored membership.
 void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster);
 
-// Logs a warning for each announced host at which this node does not listen. `client_binds` holds
-// the addresses of the option `bind`. Does not wait for lookups, so warnings may follow for as long
-// as the resolver exists.
+// Logs a warning for each host that this node announces but does not listen on. `client_binds`
+// holds the addresses from the `bind` option. DNS lookups are asynchronous, so warnings may be
+// logged after this returns, for as long as `resolver` exists.
 void WarnIfNotListening(const ClusterOptions& cluster, const std::vector<std::string>& client_binds,
                         net::Resolver* resolver);
 

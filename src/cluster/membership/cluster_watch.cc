@@ -48,7 +48,8 @@ void ClusterWatch::HandOverShard() {
   std::erase(others, node.id());
   if (others.empty()) return;
   next_handover_ns_ = now_ns + kIntervalNs;
-  // Each attempt takes another voter, because one may be down or lack the options too.
+  // Try a different voter each time, because the target may be down, or may also lack
+  // cluster-enabled.
   const raft::NodeId target = others[handovers_++ % others.size()];
   KIWI_LOG(kWarn,
            "handing over the leadership, because a node of a shard needs cluster-enabled yes to={}",

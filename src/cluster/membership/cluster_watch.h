@@ -1,4 +1,4 @@
-// Passes changes in the cluster on to the clients of this node.
+// Watches the cluster's state, and applies changes in it to this node's clients.
 #pragma once
 
 #include <cstddef>
@@ -26,9 +26,9 @@ class Node;
 
 namespace kiwi::membership {
 
-// Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and
-// enforces min-replicas-to-write. It also hands over the leadership of a shard that this node
-// cannot serve.
+// Decides whether this node accepts or refuses clients (request::ClientGate), announces new
+// leaders, and enforces min-replicas-to-write. If this node leads a shard that it cannot serve,
+// also transfers the leadership.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
 // SetMinReplicas.
@@ -41,11 +41,11 @@ class ClusterWatch {
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
-  // Refuses clients until a restart, because this node belongs to a shard but lacks
-  // cluster-enabled. Thread-safe.
+  // Refuses clients until the next restart. Called when this node belongs to a shard but was
+  // started without cluster-enabled. Thread-safe.
   void RefuseAsShard() const;
-  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is
-  // fenced from its cluster, also fails the requests that wait for the cluster.
+  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node has
+  // been fenced, also fails all requests that are waiting for the cluster.
   void UpdateGate();
   // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
   // have started.
@@ -53,10 +53,11 @@ class ClusterWatch {
 
  private:
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
-  // Hands over the leadership, because a shard's node without cluster-enabled can vote but cannot
-  // serve clients.
+  // Transfers the leadership to another voter. A shard member that was started without
+  // cluster-enabled can vote, but cannot serve clients, so it must not lead.
   void HandOverShard();
-  // Publishes +switch-master to this node's clients only, because every node does so for its own.
+  // Publishes +switch-master to this node's clients only, because every node notifies its own
+  // clients.
   void AnnounceLeader(const LeaderChange& change);
 
   Roster* const roster_;
@@ -78,12 +79,11 @@ class ClusterWatch {
 
 // Disconnects passive clients when this node has lost contact with its cluster.
 //
-// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. On
-// an isolated node they would miss messages and jobs, and serve stale caches forever. Once
-// disconnected, they drop their caches and look for another node. This class also tells the circuit
-// breaker whenever there is no leader.
+// Subscribers, Redis replicas, and tracking or blocked clients send no requests, so they never see
+// an error. On an isolated node, they would miss messages and jobs, and serve stale caches forever.
+// Once disconnected, they drop their caches and look for another node.
 //
-// The class is not thread-safe.
+// This class also tells the circuit breaker whenever there is no leader. It is not thread-safe.
 class IsolationWatch {
  public:
   // The collaborators must outlive every call.

@@ -1,5 +1,5 @@
-// RAFT.STATUS, the commands that change the members or the leader, and their counterparts from
-// Redis.
+// Implements RAFT.STATUS, the RAFT commands that change the membership or the leader, and the
+// equivalent Redis commands.
 
 #include <string>
 #include <vector>
@@ -102,7 +102,8 @@ void RaftStatus(Context& ctx) {
                      {"part", report.part},
                      {"write_fault", report.write_fault},
                      {"leader_address", ToText(report.leader_client)}};
-  // The field `sharded` tells a user who may not run SHARD STATUS that there can be other shards.
+  // Add the field `sharded`, so that a user without permission for SHARD STATUS can still tell that
+  // there may be other shards.
   if (ctx.keyspace.slots().sharded()) entries.emplace(entries.begin() + 1, "sharded", "yes");
   const metrics::Report stats = ctx.server->statistics->Collect(metrics::kInfoRaft);
   const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
@@ -338,7 +339,7 @@ void Role(Context& ctx) {
 }
 
 struct FailoverTarget {
-  std::string_view host;  // Empty for any voter that is up to date.
+  std::string_view host;  // Empty if any up-to-date voter may be the target.
   int64_t port = 0;
 };
 

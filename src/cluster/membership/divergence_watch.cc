@@ -70,8 +70,8 @@ void DivergenceWatch::Tick() {
   std::vector<std::string> command;
   {
     MutexLock lock(mu_);
-    // Get the store before the checksum. Otherwise a snapshot installed in between could be marked
-    // as diverged.
+    // Get the StateStore before reading the checksum. In the opposite order, a snapshot installed
+    // between the two calls could be wrongly marked as diverged.
     const std::shared_ptr<datadir::StateStore> store = own_.engine->snapshots().store();
     const History history = own_.engine->keyspace().checksum().history();
     const Verdict verdict = Decide(*store, history, voters, now_ms);
@@ -93,8 +93,8 @@ void DivergenceWatch::Tick() {
   node.Kick(request::ThreadMayBlock());
 }
 
-// Returns the verdict, and marks `store` if it has diverged. A sole voter compares with the
-// checksums in its log.
+// Returns the verdict, and marks `store` as diverged if necessary. A sole voter has no peers to
+// compare with, so it uses the checksums in its own log.
 DivergenceWatch::Verdict DivergenceWatch::Decide(datadir::StateStore& store, const History& history,
                                                  const std::vector<raft::NodeId>& voters,
                                                  int64_t now_ms) {
@@ -151,10 +151,10 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   }
 }
 
-// Tells Raft whether this node may campaign. A node that has diverged, or cannot serve its shard,
-// should not lead. But if it has the longest log, no other node can win. So such a node does
-// campaign after a long time without a leader, and hands the leadership over once its log is
-// replicated.
+// Tells Raft whether this node may campaign. A node should not lead if it has diverged or cannot
+// serve its shard. But if it has the longest log, no other node can win an election. So after a
+// long time without a leader it campaigns anyway, and transfers the leadership once its log has
+// been replicated.
 void DivergenceWatch::UpdateTrust(int64_t now_ms) {
   using raft::StateTrust;
   raft::Node& node = own_.node();

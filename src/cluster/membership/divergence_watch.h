@@ -1,6 +1,6 @@
-// Compares this node's checksum of writes with those of the other members, and acts on a difference
-// (docs/guides/divergence.md). On the leader, it also writes the checksum to the Raft log
-// (`_check`).
+// Compares this node's write checksum with those of the other members, and reacts to a mismatch
+// (docs/guides/divergence.md). The leader also writes its checksum to the Raft log, as a `_check`
+// command.
 #pragma once
 
 #include <atomic>
@@ -35,14 +35,14 @@ class DivergenceWatch {
   // Exchanges checksums with the other members, and acts on a difference. Call it before the first
   // client is served, and then several times a second, from one thread at a time.
   void Tick() KIWI_EXCLUDES(mu_);
-  // Begins to replace this node's data with a snapshot of the leader. Returns kInvalidArgument if
+  // Starts replacing this node's data with a snapshot from the leader. Returns kInvalidArgument if
   // nothing has diverged.
   Status Repair() KIWI_EXCLUDES(mu_);
   // Keeps this node's data, and restarts the checksum on all nodes. Returns kInvalidArgument if
   // nothing has diverged.
   Status Accept() KIWI_EXCLUDES(mu_);
 
-  // With an interval of 0, this node writes no checksums to the log when it leads.
+  // If `check_interval_ms` is 0, this node writes no checksums to the log while it is the leader.
   void Configure(int64_t check_interval_ms, bool auto_repair);
   Outcome outcome() const { return outcome_.load(); }
   // Returns "none", "diverged", "repairing" or "disputed".
@@ -57,10 +57,10 @@ class DivergenceWatch {
   void Enter(const Verdict& verdict, bool alone) KIWI_REQUIRES(mu_);
   void UpdateTrust(int64_t now_ms) KIWI_REQUIRES(mu_);
   void HandOver(const std::vector<raft::NodeId>& voters, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Returns the `_check` or `_check-restart` command that the leader must log now, or an empty
-  // list.
+  // Returns the `_check` or `_check-restart` command that the leader must write to the log now, or
+  // an empty list if none is due.
   std::vector<std::string> DueCommand(const History& history, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Stores on disk that this node has diverged, and keeps a checkpoint of its data as evidence.
+  // Records on disk that this node has diverged, and keeps a checkpoint of its data as evidence.
   // Runs on a worker.
   void Persist(scheduler::UniqueTask& task);
 

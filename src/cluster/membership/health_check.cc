@@ -15,13 +15,15 @@ namespace {
 
 constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for this long.
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
-constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
+// How long to wait for probes. Load balancers time out after a second.
+constexpr int64_t kWaitNs = 500 * kNsPerMs;
 constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-// Waits must poll, because nothing notifies them when the leader's lease is renewed.
+// Waiting threads must poll, because they are not notified when the leader's lease is renewed.
 constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
-constexpr int64_t kStuckApplyMs = 10'000;  // A script may legitimately run for seconds.
+// This timeout is long because a script may legitimately run for seconds.
+constexpr int64_t kStuckApplyMs = 10'000;
 
 }  // namespace
 
@@ -121,8 +123,8 @@ std::string HealthCheck::FindFault() {
   return "the leader, " + Named(leader) + ", cannot accept writes: " + results.write_fault;
 }
 
-// Returns true for a voter, or for a learner that will stay one because the cluster has enough
-// voters.
+// Returns true if this node is a voter, or a learner that will not be promoted because the cluster
+// has enough voters.
 bool HealthCheck::HasFinalRole() const {
   raft::Node& node = local_.node();
   if (node.driver().log_maybe_truncated()) return false;

@@ -38,8 +38,8 @@ using identity::NodeView;
 using identity::State;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// An uninitialized node waits kListenNs for calls from an existing cluster before it bootstraps a
-// new one. It remembers such a caller for kCallerNs, which is longer than a restart takes.
+// An uninitialized node waits kListenNs for an existing cluster to contact it before it bootstraps
+// a new cluster. It remembers such a contact for kCallerNs, which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTokenNs = 3000 * kNsPerMs;
@@ -47,7 +47,8 @@ constexpr int64_t kJoinNs = 20'000 * kNsPerMs;
 constexpr int64_t kRestartNs = 2000 * kNsPerMs;
 constexpr int64_t kConditionLogNs = 5000 * kNsPerMs;
 constexpr std::chrono::milliseconds kJoinPause{100};
-constexpr std::chrono::milliseconds kReplyPause{20};  // Lets a reply leave before the restart.
+// The pause before a restart, so that a pending reply can still be sent.
+constexpr std::chrono::milliseconds kReplyPause{20};
 
 constexpr auto kEntropy = [] { return EntropySeed(); };
 
@@ -58,8 +59,8 @@ Result<std::string> AsReply(const Status& status) {
   return status;
 }
 
-// Returns the request's name in the audit log, or "" if it is not audited. Routine requests are
-// not, and neither are the pieces of a file after the first.
+// Returns the request's name in the audit log, or "" if the request is not audited. Routine
+// requests are not audited. For a file transfer, only the first piece is.
 std::string_view AuditedName(const identity::Request& request) {
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return read->offset == 0 ? "read-data" : "";
@@ -81,15 +82,16 @@ std::string ClientAddresses(const NodeView& node) {
   return addresses;
 }
 
-// Returns true for a removed node of a NodeSet. Such a node asks to join again, because its pod
-// comes back with its old volume if the set shrinks and then grows.
+// Returns true if this node belongs to a NodeSet and has been removed from the cluster. Such a node
+// asks to rejoin, because if the set shrinks and then grows again, the node's pod comes back with
+// its old volume.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
   return self.removed && local.cluster->set().enabled();
 }
 
-// Returns the member at the address of a node that asks to join, or null. A node that has lost its
-// data may have forgotten its host name, and then asks with its numeric address. The DNS lookups
-// block.
+// Returns the member that has the same address as the joining `node`, or null. Also compares
+// resolved addresses, because a node that has lost its data may have forgotten its host name, and
+// then asks with its numeric address. Blocks on the DNS lookups.
 const raft::Member* FindAsker(const raft::Membership& membership, const NodeView& node) {
   for (const Address& address : {AddressOf(node.self), node.peers.listed_as}) {
     const raft::Member* const known = identity::FindMember(membership, address);
@@ -241,8 +243,8 @@ void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
   if (!request) {
     return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
   }
-  // Answer Hello on this thread, because two nodes' admin threads may each be waiting for the
-  // other's answer.
+  // Answer Hello on this thread instead of the admin thread. Otherwise, two nodes' admin threads
+  // could deadlock, each waiting for the other's answer.
   if (std::holds_alternative<identity::Hello>(*request))
     return reply(EncodeIdentityReply(Serve(*request)));
   const bool posted = local_.cluster->admin().Post(
@@ -268,12 +270,14 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // Start accepting clients before replying, because a caller that sees data in this view will
-    // report that the node is serving.
+    // Start accepting clients before replying: once the caller sees from the reply that this node
+    // has data, it will report the node as serving.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
-    if (restarting_) return Restarting();  // view.record may already be that of the next start.
+    // Check again: if a join token was accepted meanwhile, view.record may already hold the token
+    // for the next start.
+    if (restarting_) return Restarting();
     return Encode(view);
   }
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
@@ -352,8 +356,8 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
   }
   KIWI_ASSIGN_OR_RETURN(const JoinToken record,
                         identity::PlanBootstrap(initial_members, 0, 1, kEntropy));
-  // Only an operator may bootstrap a clone: clients of the original cluster may still be redirected
-  // to these addresses.
+  // With cluster-enabled, a clone is bootstrapped only on an operator's request, because clients of
+  // the original cluster may still be redirected to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
     return Invalid("with cluster-enabled yes, a clone is not bootstrapped automatically");
   KIWI_LOG(kInfo, "bootstrapping a cluster cluster={} members={}", record.membership.cluster_id,
@@ -409,13 +413,13 @@ Status IdentityService::Take(const JoinToken& token) {
   const datadir::Identity stored = local_.engine->disk().identity();
   if (restarting_) return stored.token == token ? Status() : Restarting();
   if (identity::HasTaken(self, token)) return {};
-  // The join token makes this node a member only at its next start, so check it against that
-  // start's configuration.
+  // The join token takes effect only when this node restarts, so check the token against the
+  // configuration that the restart will read.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckToken(self, token));
-  // Reload the encryption keys: rotations do not reach an uninitialized node, so the key that it
-  // read at start may be retired.
+  // Reload the encryption keys. Key rotations skip uninitialized nodes, so the key that this node
+  // read at startup may have been retired since.
   if (self.uninitialized()) local_.engine->disk().keys().Replace(*start.keys);
   const datadir::Identity next =
       datadir::IdentityFor(self, local_.engine->disk().configured_id(), token);
@@ -490,8 +494,8 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(token);
 }
 
-// Adds the node that `token` admits to the cluster as a learner, and puts the committed membership
-// into `token`.
+// Adds the node named in `token` to the cluster as a learner, and then stores the committed
+// membership in `token`.
 Status IdentityService::Commit(JoinToken& token) {
   KIWI_DCHECK(!token.reservations.empty(), "the join token must admit a node");
   const raft::Member member = *token.membership.Find(token.reservations.front().node);
@@ -517,8 +521,8 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   const raft::Member* const known = membership.Find(id);
   if (known == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   if (address.port == 0) address = AddressOf(*known);
-  // Wait up to kRestartNs for an answer, because the node may be restarting after it has asked to
-  // join by itself.
+  // Wait up to kRestartNs for the target node to answer. It may have asked to join on its own, in
+  // which case it is restarting now.
   const int64_t deadline_ns = local_.clock->MonotonicNs() + kRestartNs;
   std::optional<NodeView> node;
   while (true) {
@@ -537,8 +541,8 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(token));
   const Status taken = Call(address, identity::Adopt{token}).status();
-  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another
-  // disk id.
+  // Ignore a failed Adopt if the target node has meanwhile asked to join on its own. In that case,
+  // the membership has a different disk id for it than the token does.
   const raft::Membership now = local_.node().membership();
   const raft::Member* const reserved = now.Find(id);
   const bool asked = reserved != nullptr && reserved->disk_id != token.membership.Find(id)->disk_id;

@@ -1,7 +1,7 @@
-// Carries out the rules of src/raft/identity on a running node. It serves the requests of
-// raft/identity/protocol.h, sends Hello to disconnected members, lets an uninitialized node join or
-// bootstrap, and refuses clients while this node's data may not be served (for example, while its
-// disk is uninitialized or fenced).
+// Implements the rules in src/raft/identity on a running node. The service answers the requests
+// defined in raft/identity/protocol.h, sends Hello to disconnected members, and lets an
+// uninitialized node join or bootstrap a cluster. It also refuses clients while this node's data
+// must not be served, for example while its disk is uninitialized or fenced.
 #pragma once
 
 #include <atomic>
@@ -23,7 +23,8 @@
 
 namespace kiwi::membership {
 
-// The parts of the configuration that a restart would read: the peers and the encryption keys.
+// The peers and encryption keys that this node would read from its configuration if it restarted
+// now.
 struct NextStart {
   identity::Peers peers;
   std::shared_ptr<const storage::Keyring> keys;
@@ -32,52 +33,53 @@ struct NextStart {
 // Thread-safe. Every node has this service, even without a raft.port.
 class IdentityService final : private raft::Callee, private identity::Nodes {
  public:
-  // `audit` must outlive the object. Create it before the transport starts, and destroy it after
-  // that has stopped.
+  // `audit` must outlive the service. Create the service before the transport starts, and destroy
+  // it after the transport has stopped.
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call the four setters before Start. `view` returns NodeView::shard, and must not block. Its
-  // argument says whether the disk is intact.
+  // Call the four setters before Start. `view` supplies the value of NodeView::shard, and must not
+  // block. Its argument is true if the disk is intact.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
-  // `read` loads the configuration as a restart would, and fails if the server could not start with
-  // it. It may block.
+  // `read` loads the configuration as a restart would, and fails if that configuration would keep
+  // the server from starting. `read` may block.
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
-  // Call after the Raft node's Start, and before the transport's. `restart` requests a clean
-  // restart of the process.
+  // Call this after starting the Raft node, and before starting the transport. `restart` requests a
+  // clean restart of the process.
   void Start(std::function<void()> restart);
   // Returns true while new clients should stay in the listen backlog, because a restart would soon
   // disconnect them. This lasts at most a few seconds.
   bool ExpectsRestart() const;
-  // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one
-  // thread. Never waits.
+  // Re-evaluates whether to refuse clients, and contacts other nodes. Call this ten times a second,
+  // on one thread. Never blocks.
   void Maintain();
 
-  // Records that another shard has called this uninitialized node as a member of `shard`. Never
-  // waits.
+  // Records that a node of another shard has contacted this uninitialized node, expecting it to be
+  // a member of `shard`. Never blocks.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
-  // Returns this node's description of itself, as other nodes and kiwi-ctl get it. Never waits for
-  // the disk.
+  // Returns this node's description of itself, as sent to other nodes and to kiwi-ctl. Never waits
+  // for the disk.
   identity::NodeView View() const;
-  // Returns the interface for calling other nodes. It serves calls to this node's own address
-  // directly.
+  // Returns the interface for calling other nodes. Calls to this node's own address are served
+  // locally.
   identity::Nodes& nodes() { return *this; }
 
-  // The following methods wait for the disk and for other nodes. They return the errors of the RAFT
-  // commands.
+  // The following methods block on the disk and on other nodes. Their errors are those that the
+  // corresponding RAFT commands report.
 
   Result<std::string> Serve(const identity::Request& request);
-  // Bootstraps a cluster of this uninitialized node and `others`.
+  // Bootstraps a new cluster that consists of this uninitialized node and `others`.
   Status Create(std::vector<Address> others);
-  // Makes this uninitialized node a member of the contacts' cluster. Tries for 20 s.
+  // Joins this uninitialized node to the cluster that `contacts` belong to. Keeps trying for up to
+  // 20 s.
   Status Join(const std::vector<Address>& contacts);
-  // Makes the node at `address` the member `id`, and fences the member's old disk. If no node
-  // answers there, the member becomes a learner without a disk. Port 0 stands for the member's
-  // current address.
+  // Replaces member `id` with the node at `address`, and fences the member's old disk. If no node
+  // answers at that address, the member becomes a learner without a disk. If the port in `address`
+  // is 0, the member's current address is used.
   Status Replace(raft::NodeId id, Address address);
 
  private:
@@ -86,7 +88,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
                                             const identity::Request& request) override;
 
   identity::Peers CurrentPeers() const;
-  identity::NodeView OwnView() const KIWI_EXCLUDES(mu_);  // Without NodeView::shard.
+  // Like View, but does not fill in NodeView::shard.
+  identity::NodeView OwnView() const KIWI_EXCLUDES(mu_);
   void UpdateGate(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   void Greet(const identity::NodeView& self);
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
@@ -122,10 +125,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // The node has accepted a join token, and becomes a member when it restarts.
   std::atomic<bool> restarting_{false};
 
-  // Held from requesting a join token until accepting it, because a second admission would
-  // invalidate the first token.
+  // Held from requesting a join token until accepting it, because a second request could make the
+  // leader admit this node again, which would invalidate the first token.
   Mutex ask_mu_;
-  Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
+  Mutex disk_mu_;  // Serializes changes to the identity file and the staged file.
   mutable Mutex mu_;
   Address caller_ KIWI_GUARDED_BY(mu_);
   int64_t caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;

@@ -1,4 +1,4 @@
-// Helpers for the sources of this folder.
+// Internal helpers shared by the source files in this folder.
 #pragma once
 
 #include <algorithm>
@@ -19,8 +19,8 @@ inline bool SameRaftAddress(const raft::Member& a, const raft::Member& b) {
   return a.raft_host == b.raft_host && a.raft_port == b.raft_port;
 }
 
-// Returns true if `id` was a member and has been removed. A membership from before the node was
-// added lacks it too, but has a lower last_id.
+// Returns true if `id` was a member and has been removed. Checking last_id rules out an old
+// membership from before the node was added, which does not contain `id` either.
 inline bool WasRemoved(const raft::Membership& membership, raft::NodeId id) {
   return membership.Find(id) == nullptr && membership.last_id >= id;
 }

@@ -16,7 +16,7 @@ class Node;
 
 namespace kiwi::membership {
 
-// The parts outlive every object that holds this struct.
+// Pointers to the server's components, which outlive every object that holds this struct.
 struct LocalNode {
   request::Engine* engine = nullptr;
   Cluster* cluster = nullptr;  // null without a raft.port
@@ -27,7 +27,7 @@ struct LocalNode {
   raft::Node& node() const;
   // Returns true while the server is shutting down.
   bool draining() const { return dispatcher->draining(); }
-  // Permanently ends this node's part in its cluster. Never waits.
+  // Permanently stops this node from participating in its cluster. Never blocks.
   void Retire() const;
   // Returns `cluster`, or kUnavailable if this node has no raft.port.
   Result<Cluster*> RequireCluster() const {

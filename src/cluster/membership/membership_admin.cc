@@ -140,8 +140,8 @@ Status MembershipAdmin::SkipPoison(std::string_view position) {
   const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
   if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
   KIWI_RETURN_IF_ERROR(local_.node().poison().SkipPoison(*parsed));
-  // Restart a single node, so that it applies the users and settings of its configuration file. It
-  // could not do so while it was stuck.
+  // If this is the only member, restart it, so that it applies the ACL users and settings from its
+  // configuration file. It could not do so while it was stuck at the poison record.
   if (local_.node().membership().members.size() <= 1) request_restart_();
   return {};
 }

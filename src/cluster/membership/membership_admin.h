@@ -23,7 +23,7 @@ struct MemberReport {
   bool connected = false;  // Always true for this node itself.
   // The time since the member's last message: 0 for this node, and -1 if unknown.
   int64_t last_contact_ms = -1;
-  // Only the leader knows the following fields. Elsewhere they are empty or -1.
+  // Only the leader knows the following fields. On other nodes they are empty or -1.
   std::string state;  // "probe", "replicate" or "snapshot".
   int64_t match = -1;
   int64_t lag_entries = -1;
@@ -43,7 +43,7 @@ struct ClusterReport {
   uint64_t shard = 0;
   uint64_t generation = 0;
   uint64_t generation_id = 0;
-  std::string state;  // identity::NameOf
+  std::string state;  // The node state, as named by identity::NameOf.
   Address raft;
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0 if no leader is known.
@@ -58,9 +58,9 @@ struct ClusterReport {
   std::vector<SnapshotReport> snapshots;
 };
 
-// The class is thread-safe. The methods that change something may block. They return kNotLeader
-// with the leader's address, kBusy if a retry may succeed, and kUnknownOutcome if the outcome is
-// unknown. Other errors are final.
+// Thread-safe. The methods that make changes may block. They return kNotLeader (with the leader's
+// address) on a follower, kBusy if a retry may succeed, and kUnknownOutcome if the change may or
+// may not take effect. Other errors are final.
 class MembershipAdmin {
  public:
   // The pointers must outlive the object. `request_restart` asks for a clean restart of the
@@ -68,25 +68,25 @@ class MembershipAdmin {
   MembershipAdmin(const LocalNode& local, const HealthCheck* health, IdentityService* identity,
                   std::function<void()> request_restart);
 
-  // Returns the state of the cluster for RAFT.STATUS. With `tls`, the addresses for clients are
-  // those of the TLS ports.
+  // Returns the state of the cluster for RAFT.STATUS. If `tls` is true, client addresses use the
+  // TLS ports.
   ClusterReport Report(bool tls);
-  // Transfers the leadership to `id`, or with 0 to the voter with the longest log. Waits until
-  // another node leads.
+  // Transfers the leadership to node `id`, or to the voter with the longest log if `id` is 0. Waits
+  // until another node has become the leader.
   Status TransferLeader(uint64_t id);
   // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node
   // announces its client address itself.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);
-  // `force` allows a change that stalls the cluster for a while, but never one that leaves no
-  // reachable majority.
+  // With `force`, these two allow a change that stalls the cluster for a while. They never allow a
+  // change that would leave no reachable majority.
   Status PromoteNode(uint64_t id, bool force);
   Status RemoveNode(uint64_t id, bool force);
-  // Records the raft address of a member that cannot announce it itself.
+  // Sets a member's Raft address, for when the member cannot announce the address itself.
   Status SetAddress(uint64_t id, const Address& raft);
-  // Serves an encoded identity::Request on a node without a raft port.
+  // Serves an encoded identity::Request. Only for nodes that have no raft.port.
   Result<std::string> Call(std::string_view request);
-  // Skips the poison record at `position`, given as INDEX:RECORD, which this leader is unable to
-  // apply.
+  // Skips a poison record that this node, the leader, cannot apply. `position` has the form
+  // INDEX:RECORD.
   Status SkipPoison(std::string_view position);
 
  private:

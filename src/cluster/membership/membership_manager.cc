@@ -20,17 +20,19 @@ using identity::CheckMember;
 using identity::kIdStrideMax;
 using identity::kMembersMax;
 
-// A learner at most this many entries behind the leader can vote without delaying commits.
+// A learner may be promoted once it is at most this many entries behind the leader, because it will
+// then not delay commits.
 constexpr raft::LogIndex kPromoteLag = 1000;
 // A node counts as reachable for this long after its last message. Its transport pings twice a
 // second.
 constexpr int64_t kContactMs = 1500;
 constexpr int64_t kCommitMs = 10'000;
 constexpr int64_t kTransferMs = 5'000;
-// A request waits this long for a pending membership change to end, because the leader also
-// proposes changes itself.
+// If another membership change is in progress, a request waits this long for it to finish. Such
+// overlaps are normal, because the leader also proposes changes on its own.
 constexpr int64_t kBusyWaitMs = 500;
-// A leader that steps down waits this long for its successor to commit an open change.
+// If the leader steps down while its membership change is still pending, it waits this long for the
+// new leader to commit the change.
 constexpr int64_t kAfterLeadingMs = 1000;
 
 raft::ConfChange OneStep(raft::ConfChangeType type, raft::NodeId id) {
@@ -46,8 +48,9 @@ raft::ConfChange OneStep(raft::ConfChangeType type, const raft::Member& member) 
   return change;
 }
 
-// Returns the record that a node has reported about itself. If that has no TCP port for clients,
-// the client address is taken from `known`, because an operator may have set it.
+// Returns `reported`, the record that a node has sent about itself. If that record has no non-TLS
+// client port, keeps the client address from `known`, because an operator may have set that
+// address.
 raft::Member Merged(const raft::Member& known, raft::Member reported) {
   if (reported.ClientPort(false) == 0) {
     reported.client_host = known.client_host;
@@ -56,8 +59,8 @@ raft::Member Merged(const raft::Member& known, raft::Member reported) {
   return reported;
 }
 
-// Returns kNoQuorum without a reachable majority. FORCE does not override this, since the change
-// could not be undone.
+// Returns kNoQuorum unless a majority of the voters is reachable. FORCE does not override this
+// check, because without a quorum the membership change could not be undone.
 Status CheckMajority(size_t reachable, size_t voters) {
   if (2 * reachable > voters) return {};
   return {StatusCode::kNoQuorum, "only " + std::to_string(reachable) + " of " +
@@ -111,8 +114,8 @@ void MembershipManager::Maintain(const raft::NodeStatus& status) {
   PromoteCaughtUp(status);
 }
 
-// Proposes to store one member record that differs from the membership. The next call repeats an
-// update that fails.
+// Proposes an update for one member whose reported record differs from the one in the membership.
+// If the update fails, the next call retries it.
 void MembershipManager::UpdateRecords(const raft::Membership& membership) {
   const std::optional<raft::Member> member = NextUpdate(membership);
   if (!member) return;
@@ -129,7 +132,8 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // Ignore a record from another disk: the leader must first admit that disk as a member.
+    // Ignore a record that comes from a different disk than the member's: the leader must first
+    // admit that disk.
     if (known->disk_id != record.disk_id) continue;
     // Skip a node that was downgraded below the cluster's feature level: Raft would refuse its
     // record on every call, which would block all other updates.
@@ -151,9 +155,9 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
   }
 }
 
-// Removes a member only if it is both beyond raft.size-file and silent. Neither is enough alone: a
-// silent member may be restarting, and this node's copy of the file may be stale. Removing a silent
-// member cannot cause a quorum loss.
+// Removes a member only if it is both surplus according to raft.size-file and unreachable. Neither
+// condition is enough alone: an unreachable member may just be restarting, and this node's copy of
+// the file may be stale. Removing an unreachable member cannot cause a quorum loss.
 void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
@@ -179,8 +183,8 @@ Status MembershipManager::PutLearner(raft::Member member) {
   KIWI_RETURN_IF_ERROR(now.Find(member.id) == nullptr ? CheckNewMember(now, member)
                                                       : CheckAddressIsFree(now.members, member));
   KIWI_RETURN_IF_ERROR(CheckMember(member));
-  // Operators give no feature level, so assume the cluster's. That is safe, because an older build
-  // is not admitted.
+  // Operators do not specify a feature level, so assume the cluster's current level. That is safe,
+  // because a node with an older build would not be admitted.
   if (member.feature_level == 0) member.feature_level = now.FeatureLevel();
   return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member));
 }
@@ -198,7 +202,8 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   }
   const auto peer = std::find_if(status.peers.begin(), status.peers.end(),
                                  [id](const auto& p) { return p.id == id; });
-  // A learner that has stored nothing does not count, even if the log is shorter than kPromoteLag.
+  // A learner that has stored no entries never counts as caught up, even if the log is shorter than
+  // kPromoteLag.
   const bool answers = peer != status.peers.end() && peer->recently_active && peer->match > 0;
   const bool caught_up = answers && peer->match + kPromoteLag >= status.last_index;
   if (!force && !caught_up) {
@@ -220,8 +225,8 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
     if (remaining == 0) return Invalid(Named(id) + " is the only voter");
     KIWI_RETURN_IF_ERROR(CheckMajority(ReachableVoters(status, id), remaining));
   }
-  // Hand over first: a leader that removes itself leaves the cluster without a leader until an
-  // election timeout ends.
+  // Transfer the leadership first. If a leader removed itself, the cluster would have no leader
+  // until an election timeout expired.
   if (id == options_.self.id) {
     const Status handed = HandOver(raft::kNoNode);
     if (handed.ok()) return NotLeader();
@@ -233,7 +238,7 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
 Status MembershipManager::RemoveNode(raft::NodeId id, bool force) {
   const raft::Membership now = node_->membership();
   if (node_->is_leader() && id <= now.last_id && now.Find(id) == nullptr)
-    return {};  // Removed before.
+    return {};  // The member has already been removed.
   KIWI_RETURN_IF_ERROR(PrepareToLose(id, force));
   return ProposeAndWait(OneStep(raft::ConfChangeType::kRemove, id));
 }
@@ -261,8 +266,8 @@ Status MembershipManager::SetAddress(raft::NodeId id, const Address& address) {
   addresses_->AddRecord(moved);
   KIWI_LOG(kInfo, "an operator has set the address of a member node={} address={}", id,
            address.ToString());
-  // Without a leader, only this node uses the address. That may allow an election, whose winner
-  // records the address.
+  // If there is no leader, the new address is only used locally. That may be enough for an
+  // election, and the winner then stores the address in the membership.
   return leading ? ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, moved)) : Status();
 }
 
@@ -324,7 +329,8 @@ bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
   const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
   while (!done()) {
     if (stopping_ || clock_->MonotonicNs() > deadline_ns) return false;
-    node_->ApplyCommitted(MayBlock::kYes);  // Apply here, since this may be the only worker.
+    // Apply committed entries on this thread, because it may be the only worker.
+    node_->ApplyCommitted(MayBlock::kYes);
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   return true;
@@ -344,8 +350,8 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
     return node_->applied_index() >= proposed->index ||
            (node_->poison().holds() && node_->membership().index >= proposed->index);
   };
-  // Also wait until the change is on this node's disk. Until then, a restart could need the vote of
-  // a removed node.
+  // Also wait until the change is stored on this node's disk. If this node restarted before that,
+  // it would use the old membership, and might need a removed node's vote.
   const auto stored = [&] {
     const Result<raft::InitialState> log = log_->GetInitialState();
     return log.ok() && log->membership.index >= proposed->index;

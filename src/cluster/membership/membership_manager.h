@@ -22,7 +22,8 @@ struct NodeStatus;
 
 namespace kiwi::membership {
 
-// Thread-safe. The Raft core admits one change at a time, so the class needs no lock.
+// Thread-safe. The Raft core allows only one membership change at a time, so the class needs no
+// lock.
 class MembershipManager {
  public:
   // All of these must outlive the manager.
@@ -33,42 +34,44 @@ class MembershipManager {
     AddressBook* addresses;
     const NodeSet* set;
     Clock* clock;
-    const std::atomic<bool>* stopping;  // Waiting calls return kUnknownOutcome once it is true.
+    // Once this flag is true, blocked calls return kUnknownOutcome.
+    const std::atomic<bool>* stopping;
   };
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, promotes learners that have caught up, and
-  // removes stopped members beyond raft.size-file. Call a few times per second on the leader. Never
-  // waits.
+  // Makes the automatic membership changes: stores the records that members have reported, promotes
+  // learners that have caught up, and removes stopped members that are surplus according to
+  // raft.size-file. Call this a few times per second on the leader. Never blocks.
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader on a
   // follower, kBusy while another change is in progress, and kUnknownOutcome if the change was
-  // proposed but not confirmed.
+  // proposed but is not known to have taken effect.
 
-  // Adds a learner that is not bound to a disk yet. An uninitialized node at its address then asks
-  // to take this place.
+  // Adds a learner that is not bound to a disk yet. The uninitialized node at the learner's address
+  // can then ask to become this member.
   Status AddNode(const raft::Member& member);
-  // Adds a learner, or demotes a member to one, and binds it to the disk that member.disk_id
-  // identifies. The acknowledgements and votes of its old disk no longer count. Maintain promotes
-  // it later.
+  // Adds `member` as a learner, or demotes it if it is already a voter, and binds it to the disk
+  // member.disk_id. Acknowledgements and votes from the member's old disk no longer count. Maintain
+  // promotes the learner later.
   Status PutLearner(raft::Member member);
-  // Prepares to remove or replace member `id`: checks that a majority of the other voters is
-  // reachable. If `id` is this leader, hands over and returns kNotLeader, so that the caller asks
-  // the next leader. With `force`, a failed handover is ignored.
+  // Prepares to remove or replace member `id`, by checking that a majority of the other voters is
+  // reachable. If `id` is this node, transfers the leadership and returns kNotLeader, so that the
+  // caller retries on the new leader. With `force`, a failed transfer is ignored.
   Status PrepareToLose(raft::NodeId id, bool force);
-  // Makes a learner a voter, if a majority of the voters would be reachable. Without `force`, the
-  // learner must have caught up, and the cluster must need another voter.
+  // Promotes a learner to voter, provided that a majority of the voters would be reachable
+  // afterwards. Without `force`, the learner must also have caught up, and the cluster must need
+  // another voter.
   Status PromoteNode(raft::NodeId id, bool force);
   // Removes a member, if PrepareToLose allows it.
   Status RemoveNode(raft::NodeId id, bool force);
-  // Sets the address of a member that cannot report it. Without a leader, only this node uses the
-  // address, which may be enough to elect one.
+  // Sets the address of a member that cannot report its own. If there is no leader, the new address
+  // is only used locally, which may be enough for a leader to be elected.
   Status SetAddress(raft::NodeId id, const Address& address);
 
-  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns
-  // kUnknownOutcome if no node takes over.
+  // Transfers the leadership to `to`, or to any voter if `to` is kNoNode, and waits for the
+  // transfer. Returns kUnknownOutcome if no node takes over.
   Status HandOver(raft::NodeId to);
   // Returns kNotLeader, with the leader's address in the message.
   Status NotLeader() const;
@@ -82,7 +85,7 @@ class MembershipManager {
   bool IsReachable(const raft::NodeStatus& status, raft::NodeId id) const;
   size_t ReachableVoters(const raft::NodeStatus& status, raft::NodeId without) const;
   Status RecordOwnAddress();
-  // Polls `done`, and returns false if the time is up or the node stops first.
+  // Polls until `done` returns true. Returns false on timeout, or if the node stops first.
   bool Await(int64_t timeout_ms, FunctionRef<bool()> done);
   Status ProposeAndWait(const raft::ConfChange& change);
 

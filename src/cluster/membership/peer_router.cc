@@ -25,8 +25,9 @@ bool IsLeaderOrCandidateMessage(raft::MessageType type) {
 // --- raft::Peers ---
 
 void PeerRouter::Send(raft::Message message) {
-  // A peer with a newer membership may have another log than the member that this node knows by
-  // that id. Send it only responses, so that this node never counts its votes or acknowledgements.
+  // Send only responses to a peer that has a newer membership, so that this node never counts the
+  // peer's votes or acknowledgements. The peer's log may differ from that of the member that this
+  // node knows under the same id.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
   parts_.transport->Send(std::move(message));
 }
@@ -38,21 +39,22 @@ Status PeerRouter::Forward(raft::NodeId leader, std::string proposals) {
 }
 
 void PeerRouter::AnswerForward(raft::NodeId origin, std::string answer) {
-  // Ignore a send error: the origin notices the broken stream, and stops waiting for the answer.
+  // Ignore a send error: the forwarding node notices the broken stream, and stops waiting for the
+  // answer.
   (void)parts_.transport->SendService(origin, kForwardAnswerKind, std::move(answer));
 }
 
 void PeerRouter::MembersChanged(const raft::Membership& changed) {
-  // A new node's first snapshot may have an older membership than the one that admitted it, so use
-  // the newer one.
+  // The membership in a new node's first snapshot may be older than the one that admitted the node,
+  // so use whichever is newer.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
 void PeerRouter::BroadcastTime(int64_t leader_us) {
-  // Take the peers from the transport, because the caller holds the Raft node's lock. Send errors
-  // are ignored: a member that misses this message gets the next one.
+  // Get the peer list from the transport, not from the Raft node, whose lock the caller holds.
+  // Ignore send errors: a member that misses this message gets the next one.
   for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
     (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
   }
@@ -145,8 +147,8 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.node->proposer().Unblock();
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
-  // Tell a removed peer of its removal: if it was down at the time, it has missed the leader's
-  // notice.
+  // If the peer has been removed, tell it so. It may have been down at the time, and missed the
+  // leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
     (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }

@@ -26,7 +26,7 @@ class Node;
 namespace kiwi::membership {
 
 // The kinds of requests on the service streams between nodes. The snapshot transfer defines kind 1,
-// and clients/pubsub/pubsub.h defines 9 and 10.
+// and clients/pubsub/pubsub.h defines 9, 10 and 12.
 //
 // A follower forwards proposals to the leader.
 inline constexpr raft::ServiceKind kForwardKind = 2;
@@ -35,20 +35,22 @@ inline constexpr raft::ServiceKind kForwardAnswerKind = kForwardKind | raft::kSe
 inline constexpr raft::ServiceKind kTimeKind = 3;
 // A member sends the new membership to a node that was removed.
 inline constexpr raft::ServiceKind kRemovedKind = 4;
-// A member sends its own raft::Member record, or relays that of a member that has moved.
+// A member sends its own raft::Member record, or relays the record of a member whose address has
+// changed.
 inline constexpr raft::ServiceKind kMemberKind = 7;
 // A follower asks whether the leader accepts writes.
 inline constexpr raft::ServiceKind kHealthKind = 8;
 // A member asks how much of the log is on the receiver's disk.
 inline constexpr raft::ServiceKind kSyncedKind = 11;
-// A member sends its latest checksums of writes (checksums.h).
+// A member sends its latest write checksums (checksums.h).
 inline constexpr raft::ServiceKind kChecksumKind = 14;
 // A member sends a raft::PoisonReport.
 inline constexpr raft::ServiceKind kPoisonKind = 15;
 
 class HealthCheck;
 
-// The router has no mutable state. The interfaces say on which threads its methods are called.
+// The router has no mutable state. Each base interface documents the threads on which its methods
+// are called.
 class PeerRouter final : public raft::Peers,
                          public raft::TransportHandler,
                          public raft::SnapshotHost,

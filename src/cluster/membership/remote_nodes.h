@@ -22,8 +22,8 @@ class RemoteNodes final : public identity::Nodes {
 
   std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
                                             const identity::Request& request) override;
-  // Sends a request without waiting. `done` is called as by Calls::Call. `peer` is the member at
-  // `to`, or kNoNode.
+  // Sends a request without waiting for the reply. `done` is invoked under the same rules as in
+  // Calls::Call. `peer` is the id of the member at address `to`, or kNoNode.
   void Send(const Address& to, raft::NodeId peer, const identity::Request& request,
             std::function<void(Result<std::string>)> done);
 
@@ -32,7 +32,7 @@ class RemoteNodes final : public identity::Nodes {
   const std::atomic<bool>* const stopping_;
 };
 
-// Returns the message that carries a reply to RemoteNodes.
+// Wraps the result of an identity request in the message that RemoteNodes expects as a reply.
 raft::CallMessage EncodeIdentityReply(Result<std::string> reply);
 
 }  // namespace kiwi::membership

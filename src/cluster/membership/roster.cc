@@ -9,7 +9,7 @@
 namespace kiwi::membership {
 namespace {
 
-// A peer counts as failed after this much silence. Its transport pings twice a second.
+// A peer counts as failed after this long without a message. Live peers ping twice a second.
 constexpr int64_t kFailedAfterMs = 2'000;
 
 }  // namespace
@@ -56,8 +56,8 @@ commands::ClusterState Roster::Describe() const {
   cluster.own = status.id;
   cluster.term = status.term;
   cluster.replication_id = shards::PublicName(status.membership);
-  // Remember the first leader, so that clients hear of its successor even if Maintain() never saw
-  // it.
+  // If no leader has been recorded yet, record this one. Clients are about to see it, so they must
+  // be told when it is replaced, even if Maintain() has not run in between.
   raft::NodeId none = raft::kNoNode;
   last_leader_.compare_exchange_strong(none, status.leader);
   const raft::NodeId leader = cluster.ok ? status.leader : last_leader_.load();
@@ -78,7 +78,7 @@ commands::ClusterState Roster::Describe() const {
     if (self) {
       node.offset = status.last_index;
     } else if (node.leader) {
-      node.offset = status.commit_index;  // The leader has at least this much.
+      node.offset = status.commit_index;  // The leader's log reaches at least the commit index.
     }
     cluster.nodes.push_back(std::move(node));
   }
@@ -109,7 +109,8 @@ commands::ClusterState Roster::Describe() const {
     if (node == cluster.nodes.end() || peer.id == status.id) continue;
     node->offset = peer.match;
     node->loading = peer.state == "snapshot" || (peer.learner && peer.match == 0);
-    // The leader notices missing heartbeat replies before the transport notices the silence.
+    // Also use Raft's view of the peer: a leader notices missing heartbeat replies before the
+    // transport times out.
     node->failed = node->failed || !peer.recently_active;
   }
   // Without a leader, the previous one is shown as failed, unless it is this node.

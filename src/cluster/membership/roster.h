@@ -17,7 +17,7 @@ namespace kiwi::membership {
 
 struct ClientAddress {
   std::string host;
-  int port = 0;  // the TLS port if there is no plain one; 0 without a TCP port
+  int port = 0;  // The plaintext port, or else the TLS port. 0 if the node has no TCP port.
   int tls_port = 0;
 };
 
@@ -37,14 +37,13 @@ class Roster {
 
   bool cluster_enabled() const { return cluster_enabled_; }
   const std::string& sentinel_name() const { return sentinel_name_; }
-  // Sets this node's ports for clients, with the meanings that they have in ClientAddress.
-  // Thread-safe.
+  // Sets this node's client ports; see ClientAddress for their meaning. Thread-safe.
   void SetOwnPorts(int port, int tls_port) {
     own_port_ = port;
     own_tls_port_ = tls_port;
   }
-  // Returns the old and the new leader's address, once after each change of the leader. Call a few
-  // times per second, on one thread.
+  // Returns the addresses of the old and the new leader, once after each leader change. Call a few
+  // times per second, always on the same thread.
   std::optional<LeaderChange> Maintain();
   // Thread-safe.
   commands::ClusterState Describe() const;
@@ -61,7 +60,7 @@ class Roster {
   const std::string sentinel_name_;
   // The last known leader. While there is no leader, clients see this one as failed, as in Redis.
   mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
-  ClientAddress last_address_;  // of the last leader; used only by Maintain
+  ClientAddress last_address_;  // The last leader's address. Used only by Maintain.
 };
 
 }  // namespace kiwi::membership

@@ -1,5 +1,5 @@
-// Connects the services, and reports the statistics of this node's identity, of the members, and of
-// the links to them.
+// Connects the membership services, and reports statistics on this node's identity, the members,
+// and the peer links.
 #include "cluster/membership/services.h"
 
 #include <map>
@@ -32,7 +32,8 @@ void AddMemberStats(const raft::Membership& membership, identity::State own_stat
                "Always 1 for each member that this node knows: a voter or a learner, with its Raft "
                "address."},
               [&](metrics::Samples& samples) {
-                // While the voters change, a member may be in several lists.
+                // During a membership change a member may be in several lists. The last role
+                // assigned wins.
                 std::map<raft::NodeId, std::string_view> roles;
                 for (const raft::NodeId id : membership.learners) roles[id] = "learner";
                 for (const raft::NodeId id : membership.voters_outgoing) roles[id] = "voter";

@@ -1,4 +1,4 @@
-// Creates and connects the services of this folder that every server runs, with or without peers.
+// Creates and connects the membership services that every server runs, with or without peers.
 #pragma once
 
 #include <functional>

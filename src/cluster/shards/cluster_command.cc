@@ -1,6 +1,6 @@
-// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The
-// topology follows from the Raft memberships and the directory of shards, so subcommands that would
-// change it fail with an error that names the Kiwi command to use.
+// CLUSTER and related commands, which present each Raft group as one shard of a Redis Cluster. The
+// topology is derived from the Raft memberships and the shard directory. Subcommands that would
+// change it therefore fail, with an error that names the Kiwi command to use instead.
 
 #include <algorithm>
 #include <cstdint>
@@ -38,8 +38,8 @@ constexpr std::string_view kClusterDisabled = "ERR This instance has cluster sup
 
 // Returns true if cluster-enabled is set. Otherwise replies with an error and returns false.
 bool Enabled(Context& ctx) {
-  // A script that runs from the log has no ctx.server, so it uses the mode of the node that
-  // accepted it.
+  // A script that is applied from the log has no ctx.server, so use the cluster mode of the node
+  // that accepted the script.
   if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster_enabled)
     return true;
   ctx.reply.Error(kClusterDisabled);
@@ -78,11 +78,12 @@ constexpr std::string_view kEndOfWalk = "0";
 
 struct ClusterScanOptions {
   ScanOptions scan;
-  std::optional<uint16_t> pattern_slot;  // Only keys of this slot can match.
+  // If set, the MATCH pattern can only match keys in this slot.
+  std::optional<uint16_t> pattern_slot;
 };
 
 struct ClusterCursor {
-  uint32_t slot = 0;      // kSlotCount at the end.
+  uint32_t slot = 0;      // kSlotCount once the scan is complete.
   uint64_t position = 0;  // The cursor of Db::Scan; 0 at the start of the slot.
 };
 
@@ -157,8 +158,8 @@ bool ParseClusterScanOptions(Context& ctx, ClusterScanOptions* options) {
   return ParseScanOptions(without_slot, 0, Scanned::kKeys, &options->scan);
 }
 
-// Collects one page of keys of the wanted type, and returns the next cursor. The page ends before
-// the first slot that this shard does not own, and after `last_slot` at the latest.
+// Collects one page of keys of the requested type, and returns the next cursor. The page never
+// extends past `last_slot`, or into a slot that this shard does not own.
 ClusterCursor ReadClusterPage(Context& ctx, const ScanOptions& options, ClusterCursor cursor,
                               uint32_t last_slot, std::vector<std::string_view>* keys) {
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
@@ -189,7 +190,8 @@ void WriteClusterPage(std::string_view cursor, const std::vector<std::string_vie
   for (const std::string_view key : keys) reply.Bulk(key);
 }
 
-// Replies with the keys that match. A slow pattern is matched after the stripes are released.
+// Replies with the keys that match `pattern`. If the pattern is slow, matching is deferred until
+// the stripe locks are released.
 void ReplyMatchingKeys(Context& ctx, const KeyPattern& pattern, std::string cursor,
                        const std::vector<std::string_view>& keys) {
   const auto postponed = [&] { return ctx.deferred != nullptr && pattern.slow(); };
@@ -223,7 +225,7 @@ void ScanShard(Context& ctx, const ClusterScanOptions& options) {
     WriteClusterPage(FormatClusterCursor(ctx.keyspace, {.slot = slot}), {}, ctx.reply);
   };
   if (options.pattern_slot && options.pattern_slot != only) return go_to(kSlotCount);
-  // A numeric cursor dates from before the cluster had shards, so the scan restarts.
+  // A purely numeric cursor was issued before the cluster had shards, so restart the scan.
   if (uint64_t number = 0; ParseUint64(ctx.args[1], &number)) return go_to(only.value_or(0));
 
   const std::optional<ClusterCursor> cursor = ParseClusterCursor(ctx.keyspace, ctx.args[1]);
@@ -237,7 +239,7 @@ void ScanShard(Context& ctx, const ClusterScanOptions& options) {
   ReplyMatchingKeys(ctx, options.scan.match, FormatClusterCursor(ctx.keyspace, next), keys);
 }
 
-// The caller holds all stripes.
+// The caller must hold every stripe's lock.
 void ClusterScan(Context& ctx) {
   ClusterScanOptions options;
   if (!Enabled(ctx) || !ParseClusterScanOptions(ctx, &options)) return;
@@ -272,7 +274,7 @@ constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
                                        {"network-bytes-out", &SlotUsage::bytes_out}};
 
 using request::SlotTraffic;
-// One element for each slot. Empty if cluster-slot-stats-enabled is off.
+// Traffic counters, indexed by slot. Empty if cluster-slot-stats-enabled is off.
 using TrafficTable = std::vector<SlotTraffic>;
 
 std::span<const SlotMetric> AvailableMetrics(const TrafficTable& traffic) {
@@ -384,7 +386,8 @@ using shards::Migration;
 using shards::Phase;
 using shards::SlotSet;
 
-// Returns null, after writing an error, if this node cannot be part of a shard.
+// Returns the migrator. If this node cannot be part of a shard, replies with an error and returns
+// null.
 shards::Migrator* RequireMigrations(Context& ctx) {
   if (ctx.server->sharding != nullptr) return &ctx.server->sharding->migrator();
   ctx.reply.Error(ctx.server->cluster_enabled ? "ERR This cluster has no shards."
@@ -430,8 +433,8 @@ Result<shards::ShardId> TakeTarget(const shards::ShardState& state, Args* args) 
   return BadArgument("Unknown node name: " + name);
 }
 
-// Parses the arguments of CLUSTER MIGRATESLOTS, and queues the migrations once all of them have
-// passed the checks.
+// Parses the arguments of CLUSTER MIGRATESLOTS. Validates all requested migrations before queueing
+// any of them.
 Status BeginMigrations(shards::Migrator& migrations, Args args) {
   const std::shared_ptr<const shards::ShardState> state = migrations.state();
   std::vector<Migration> wanted;
@@ -585,8 +588,9 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-// Calls `read` with database 0 while the slot's stripe is held. Does nothing if this shard does not
-// own the slot. A script that runs from the log (no ctx.server) already holds all stripes.
+// Calls `read` with database 0 while holding the slot's stripe lock. Does nothing if this shard
+// does not own the slot. A script that is applied from the log (no ctx.server) already holds all
+// stripe locks.
 void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read) {
   const auto read_visible = [&](keyspace::Db& db) {
     if (!ctx.keyspace.slots().hides(slot)) read(db);

@@ -27,7 +27,7 @@ bool ShardIdArg(Context& ctx, std::string_view text, shards::ShardId* id) {
   return true;
 }
 
-// Reads the arguments `id [word]`.
+// Parses the arguments `id [word]`: a shard id, optionally followed by the keyword `word`.
 bool ShardAndWordArgs(Context& ctx, std::string_view word, shards::ShardId* id, bool* has_word) {
   *has_word = ctx.args.size() > 3;
   if (ctx.args.size() > 4 || (*has_word && !EqualsIgnoreCase(ctx.args[3], word))) {
@@ -37,7 +37,8 @@ bool ShardAndWordArgs(Context& ctx, std::string_view word, shards::ShardId* id, 
   return ShardIdArg(ctx, ctx.args[2], id);
 }
 
-// Returns null after writing an error if this node cannot be part of a shard.
+// Returns the directory service. If this node cannot be part of a shard, replies with an error and
+// returns null.
 shards::DirectoryService* RequireDirectory(Context& ctx) {
   if (ctx.server->sharding != nullptr) return &ctx.server->sharding->directory();
   ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");

@@ -56,7 +56,8 @@ Space FullestDisk(const config::Config& config) {
   return fullest;
 }
 
-// Fills in the host, the zone, the load, the memory, and the disk with the least free space.
+// Measures this machine: its host name, zone, load, memory and disk space. Of several disks,
+// reports the one with the least free space.
 Vitals MeasureMachine(const config::Config& config) {
   return {.host = MachineName(config),
           .zone = config.GetText("availability-zone"),
@@ -103,8 +104,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
            // Ignore errors: the next call of on_sharded retries the threads that failed to start.
            .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
-  // If this node has lost its log, report the slots and users that are left on its disk: a recovery
-  // needs them.
+  // If this node has lost its log, report the slots and ACL users that survive on its disk, because
+  // a recovery needs them.
   const keyspace::Records& surviving = node.engine->disk().surviving_records();
   identity_.SetShardView([this, state = commands::LoadShardState(surviving),
                           version = commands::SharedVersion(surviving)](bool intact) {
@@ -161,8 +162,8 @@ ShardFigures Sharding::ReadFigures() {
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
-  // Return no address if the directory names this shard, because the redirect would send the client
-  // in a circle.
+  // If the directory names this shard as the slot's owner, return no address, because the redirect
+  // would send the client in a circle.
   const std::shared_ptr<const ShardState> state = store_.state();
   if (state->directory.slots.At(slot).owner == state->id) return {};
   const std::optional<NodeInfo> owner = router_.OwnerOf(slot);
@@ -348,8 +349,9 @@ void AddShardOverview(const ShardInfo& info, const ShardSummary& summary, const 
   });
 }
 
-// Describes all shards and their nodes, for the status page. Prometheus does not get these samples,
-// because their total would grow with the square of the number of nodes.
+// Describes all shards and their nodes, for the status page. These samples are not exported to
+// Prometheus, because the cluster-wide sample count would grow with the square of the number of
+// nodes.
 void AddOverview(const KnownShards& known, const std::vector<NodeHealth>& healths,
                  const metrics::Rows& rows) {
   AddShardOverview({}, {}, {}, rows.If(false));  // Declares the metric families.
@@ -391,7 +393,8 @@ void AddShardStats(Sharding* sharding, metrics::Report& out) {
   const metrics::Rows rows =
       metrics::Rows(out, metrics::kInfoRaft | metrics::kPageShard).If(sharded);
   const metrics::Rows overview(out, metrics::kPageOverview);
-  // A node without shards declares the metric families, but has no fields and no samples.
+  // A node without shards still declares the metric families, but reports no INFO fields and no
+  // samples.
   if (!overview && !(sharded ? static_cast<bool>(rows) : rows.in_metrics())) return;
   ShardFigures figures = sharded ? sharding->ReadFigures() : ShardFigures();
   if (!sharded) figures.known.state = std::make_shared<ShardState>();

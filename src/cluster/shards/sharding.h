@@ -1,6 +1,6 @@
-// Creates, connects, starts and stops the services of a shard (README.md). A node has them if
-// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Most
-// of their threads start only when the cluster has a directory.
+// Creates, connects, starts and stops the shard services (README.md). A node has these services
+// whenever cluster-enabled and raft.port are set, so that it can become part of a shard without a
+// restart. Most of their threads start only once the cluster has a directory.
 #pragma once
 
 #include <atomic>
@@ -90,7 +90,8 @@ class Sharding {
   CheckInService check_in_;  // Comes last, because its threads use all other fields.
 };
 
-// Adds the statistics of the sharded cluster. `sharding` may be null. Any thread; never waits.
+// Adds the sharding statistics to `out`. `sharding` may be null. May be called on any thread, and
+// never blocks.
 void AddShardStats(Sharding* sharding, metrics::Report& out);
 
 }  // namespace kiwi::shards

@@ -57,8 +57,8 @@ std::string Line(std::string_view name, uint64_t value) {
   return Line(name, std::to_string(value));
 }
 
-// Returns the config epoch that clients see: the shard's term, followed by four decimal digits of
-// its number.
+// Returns the config epoch that clients see. In decimal, it is the shard's term followed by the
+// last four digits of the shard id.
 uint64_t EpochOfShard(shards::ShardId id, uint64_t term) { return term * 10'000 + id % 10'000; }
 
 ClusterState DescribeOtherShard(const shards::ShardInfo& info, const shards::ShardSummary& summary,
@@ -236,7 +236,8 @@ std::string ClusterInfoText(const ClusterTopology& topology) {
     size += !part.slots.empty();
     epoch = std::max(epoch, part.epoch);
   }
-  // cluster_state describes only this node's shard, as with cluster-require-full-coverage no.
+  // cluster_state describes only this node's shard, as in Redis with `cluster-require-full-coverage
+  // no`.
   const ClusterState& own = topology.own().cluster;
   return Line("cluster_state", own.ok ? "ok" : "fail") + Line("cluster_slots_assigned", slots) +
          Line("cluster_slots_ok", served) + Line("cluster_slots_pfail", 0) +

@@ -15,7 +15,7 @@
 namespace kiwi::commands {
 
 struct ShardTopology {
-  ClusterState cluster;  // `cluster.own` is 0 unless this node is a member.
+  ClusterState cluster;  // `cluster.own` is 0 unless this node belongs to the shard.
   shards::SlotSet slots;
   uint64_t epoch = 0;  // Unique among the shards.
 };
@@ -28,11 +28,11 @@ struct ClusterTopology {
   const ShardTopology& own() const { return shards[own_index]; }
 };
 
-// Joins the live state of this node's cluster with what the node knows of other shards. `known` may
-// be null. With `tls`, each node's `port` is its TLS port.
+// Combines the live state of this node's shard with what the node knows of other shards. `known`
+// may be null. With `tls`, each node's `port` is its TLS port.
 //
-// In a sharded cluster, a shard without a leader keeps its slots and has a failed master, because
-// clients refuse a map that lacks slots.
+// In a sharded cluster, a leaderless shard is still shown with its slots, under a failed master,
+// because clients reject a slot map with gaps.
 ClusterTopology DescribeTopology(const ClusterState& own, const shards::KnownShards* known,
                                  bool tls);
 
@@ -42,7 +42,7 @@ void WriteClusterShards(const ClusterTopology& topology, resp::ReplyWriter& repl
 std::string ClusterNodesText(const ClusterTopology& topology);
 std::string ClusterNodeLine(const ShardTopology& shard, const ClusterNode& node);
 std::string ClusterInfoText(const ClusterTopology& topology);
-// Lists both directions for each other node that CLUSTER NODES shows as connected.
+// Lists an inbound and an outbound link for each peer that CLUSTER NODES shows as connected.
 void WriteClusterLinks(const ClusterTopology& topology, resp::ReplyWriter& reply);
 
 }  // namespace kiwi::commands

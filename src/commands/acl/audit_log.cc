@@ -33,8 +33,8 @@ namespace kiwi::acl {
 // counted.
 
 // The priority of an audit line, which depends on who can cause it. Each class may fill a smaller
-// share of the queue than the one before it, so a flood of its lines cannot displace more important
-// ones.
+// share of the queue than the class before it, so a flood of low-priority lines cannot displace
+// more important ones.
 enum class AuditClass : uint8_t {
   kAction,  // A permitted command. May use the whole queue.
   kAccess,  // A user's login or denial. May use half of the queue.
@@ -65,14 +65,15 @@ class AuditFile {
 
   explicit AuditFile(std::shared_ptr<Queue> queue) : queue_(std::move(queue)) {}
 
-  const std::shared_ptr<Queue> queue_;  // A writer that is stuck in disk I/O keeps it alive.
+  // Shared with the writer thread, which may be stuck in disk I/O and outlive this object.
+  const std::shared_ptr<Queue> queue_;
   std::thread writer_;
 };
 
 namespace {
 
-// The rate limit for lines that unauthenticated clients cause: a burst of kUnauthenticatedBurst,
-// and then one per interval.
+// The rate limit for lines caused by unauthenticated clients: a burst of kUnauthenticatedBurst
+// lines, and then one line per interval.
 constexpr int64_t kUnauthenticatedBurst = 1000;
 constexpr int64_t kUnauthenticatedIntervalNs = 100'000'000;
 // The interval at which the writer syncs the file and reports losses.
@@ -157,12 +158,13 @@ class AuditFile::Queue {
     return stop_by_ns_;
   }
 
-  // Writes the queued lines, and syncs the file if `syncs` is set. Returns false if some of them
+  // Writes the queued lines, and syncs the file if `syncs` is set. Returns false if some lines
   // could not be written.
   bool WriteRound(bool syncs) KIWI_EXCLUDES(mu_) {
     if (!taken_.empty() && !WriteTaken()) return false;
     Take(/*with_losses=*/syncs);
-    // Even an empty write reopens the path, which releases a file that was rotated or deleted.
+    // When syncing, write even if nothing is queued. The write reopens the path, which releases a
+    // file that was rotated or deleted.
     if ((syncs || !taken_.empty()) && !WriteTaken()) return false;
     if (syncs && !file_->Sync()) NoteError();
     return true;
@@ -211,8 +213,7 @@ class AuditFile::Queue {
   CondVar changed_;
   std::string added_ KIWI_GUARDED_BY(mu_);
   AuditStats stats_ KIWI_GUARDED_BY(mu_);
-  // The state of the rate limit in AdmitUnauthenticated: the time from which a full burst is
-  // allowed again.
+  // Rate limiter state for AdmitUnauthenticated: the time at which a full burst is allowed again.
   int64_t unauthenticated_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stop_by_ns_ KIWI_GUARDED_BY(mu_) = 0;
   bool ended_ KIWI_GUARDED_BY(mu_) = false;
@@ -352,15 +353,16 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   const std::optional<commands::InnerCall> once = commands::FindInnerCall(command, args);
   const commands::InnerCall inner = once.value_or(commands::InnerCall{command, args});
   const bool script = inner.command.Is(commands::kScript);
-  // Omit the error code of a script or a ONCE, because a client can choose it and so could forge a
-  // denial.
+  // Ignore the error code of a script or a ONCE call. The client can choose that code, and so could
+  // forge a denial in the audit log.
   if (result == AuditResult::kError && (script || once)) error = {};
   if (denied) error = "NOPERM";
   const bool anonymous = resp::ErrorCode(error) == "NOAUTH";
   if (denied || anonymous || (result == AuditResult::kRefused && error.ends_with(kOptionDenied)))
     result = AuditResult::kDenied;
 
-  // A script whose outcome is unknown may have called any command.
+  // Always record denials. Also always record a script with an unknown outcome, because it may have
+  // called any command.
   const bool always = result == AuditResult::kDenied || (script && result == AuditResult::kUnknown);
   const uint32_t categories = AclCategories(*command.spec) | AclCategories(*inner.command.spec);
   if (!always && (categories & options_.categories) == 0) return std::nullopt;
@@ -411,8 +413,7 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   AddAuditClient(client, line);
   if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
-  // Rate-limit logins on the Sentinel port like failed ones, because that port may have no
-  // password.
+  // Rate-limit even successful logins on the Sentinel port, because that port may have no password.
   const bool unauthenticated = !accepted || client.sentinel_port;
   file_->Add(EndAuditLine(line),
              unauthenticated ? AuditClass::kUnauthenticated : AuditClass::kAccess);

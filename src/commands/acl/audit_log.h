@@ -1,5 +1,5 @@
-// Decides what the audit log records, and formats it as JSON lines (docs/guides/audit.md). No line
-// holds a value, a password or the text of an error.
+// Decides what the audit log records, and formats it as JSON lines (docs/guides/audit.md). A line
+// never contains a stored value, a password or an error message.
 #pragma once
 
 #include <cstddef>
@@ -26,7 +26,7 @@ struct AuditStats {
   uint64_t queued_bytes = 0;
   uint64_t write_errors = 0;
   uint64_t lost_by_overflow = 0;  // Lines that did not fit into the queue.
-  uint64_t lost_by_rate = 0;      // Lines of unauthenticated clients that exceeded the rate limit.
+  uint64_t lost_by_rate = 0;  // Lines from unauthenticated clients that exceeded the rate limit.
 };
 
 struct AuditOptions {
@@ -39,8 +39,8 @@ struct AuditOptions {
 
 config::Rows AuditRows(AuditOptions& o);
 
-// The client that caused an audit line. The views must stay valid during the call that receives
-// them.
+// The client that caused an audit line. The string views must stay valid for the duration of the
+// AuditLog call.
 struct AuditClient {
   uint64_t id = 0;
   std::string_view address;
@@ -75,7 +75,7 @@ struct AuditCall {
   uint64_t count = 1;        // The number of calls that the line stands for.
 };
 
-// Thread-safe between Open and Close, which are the only methods that wait for the disk.
+// Thread-safe between Open and Close. Only those two methods wait for the disk.
 class AuditLog {
  public:
   // The clock must outlive the object.
@@ -90,16 +90,17 @@ class AuditLog {
   AuditStats stats() const;
   void AddStats(metrics::Report& out) const;
 
-  // Returns nullopt if the call is not to be recorded. `error` is the text of its error reply, or
-  // empty. `args` may have any length. A call of ONCE is described as its inner call.
+  // Builds the audit record for a call, or returns nullopt if the call is not audited. `error` is
+  // the text of the call's error reply, or empty. `args` may have any length. For ONCE, the record
+  // describes the wrapped command.
   std::optional<AuditCall> Describe(const commands::Command& command, commands::Args args,
                                     AuditResult result, std::string_view error,
                                     const Denied& denied = {}) const;
 
   // The Add methods do nothing while the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
-  // Records a login attempt. `client.user` is the requested user. The caller must leave it out if
-  // no such user exists, because the name may really be a password.
+  // Records a login attempt. `client.user` is the requested user name. The caller must leave it
+  // unset if no such user exists, because the client may have typed a password in its place.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
   // Records the users that ACL LOAD has added, changed or deleted, because that command's arguments

@@ -93,8 +93,8 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   return !reply.starts_with('-');
 }
 
-// Returns true if applying the rules would take too long: every node compares each new rule with
-// all existing ones.
+// Returns true if applying the rules would take too long. Applying is quadratic, because each new
+// rule is compared with all existing ones, and it runs on every node.
 bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRules& user) {
   constexpr uint64_t kComparedBytesMax = 10'000'000'000;
   uint64_t words = 0;
@@ -108,7 +108,8 @@ bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRu
   return words * (bytes + words * kElementGrowth) > kComparedBytesMax;
 }
 
-// Validates the rules locally first, so that the log gets no invalid rule and no plain password.
+// Validates the rules and hashes any passwords on this node first, so that the Raft log never
+// contains an invalid rule or a plaintext password.
 void SetUser(Context& ctx) {
   const std::string_view name = ctx.args[2];
   if (acl::HasBlanks(name)) {
@@ -155,7 +156,8 @@ void ReplyFileStatus(Context& ctx, const Status& status) {
 
 void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
   if (ctx.server->audit == nullptr) return;
-  std::map<std::string, uint64_t> digests;  // 0 for a user who has not changed.
+  // Each user's old digest XOR its new digest, so 0 means that the user is unchanged.
+  std::map<std::string, uint64_t> digests;
   for (const acl::AclUserRef& user : before) digests[user->name] = user->digest;
   for (const acl::AclUserRef& user : ctx.server->users->All()) digests[user->name] ^= user->digest;
   std::vector<std::string> changed;

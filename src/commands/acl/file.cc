@@ -25,7 +25,8 @@ std::string_view Trimmed(std::string_view text) {
   return text;
 }
 
-// Splits at every space. Two in a row yield an empty word, which is a rule without effect.
+// Splits at every space. Two consecutive spaces yield an empty word, which is a valid rule that has
+// no effect.
 std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
   std::vector<std::string_view> words;
   for (;;) {
@@ -44,8 +45,8 @@ std::string Unquoted(std::string_view rule) {
 }
 
 // Applies the rules of one aclfile line to `user`, and returns the errors. Every unknown command or
-// category is reported. Among the other errors only the first is reported, and without its rule,
-// which may contain a password.
+// category is reported. Of all other errors only the first is reported, and its message omits the
+// rule, which may contain a password.
 std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
                       const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> rules;
@@ -223,7 +224,8 @@ Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
       return refuse("user",
                     "Duplicate user found. A user can only be defined once in config files");
   }
-  // Apply requirepass even with an aclfile. Redis would ignore it, and so admit everybody.
+  // Apply requirepass even if there is an aclfile. Redis ignores it in that case, which can leave
+  // the server open to everybody.
   if (!options.password.empty())
     users->try_emplace(std::string(kDefaultUser), DefaultUserOf(options));
   return users;
@@ -334,8 +336,8 @@ std::vector<std::string> ConfiguredUsers::Lines() const {
   const UserOptions options = config_.Read(UserRows);
   if (!options.file.empty()) return {};
   // Omit the default user if requirepass describes it fully, unless the configuration already has a
-  // `user` line for it. Such a line may be in an included file, from which CONFIG REWRITE cannot
-  // delete it, so it must be overridden.
+  // `user` line for it. That line may be in an included file, where CONFIG REWRITE cannot delete
+  // it, so a new line must override it.
   AclUserTable listed;
   for (const std::string& line : options.lines)
     (void)AddConfiguredUser(line, options.context, &listed);

@@ -19,14 +19,14 @@ class Config;
 
 namespace kiwi::acl {
 
-// Parses an aclfile, which has one "user <name> <rule> …" per line. A rule may be in double quotes.
-// Returns all errors in one line, worded as in Redis, or an empty string.
+// Parses an aclfile, which has one "user <name> <rule> ..." per line. A rule may be in double
+// quotes. Returns all errors in one line, worded as in Redis, or an empty string.
 std::string ParseAclFile(std::string_view text, const std::string& path,
                          const AclRuleContext& context, AclUserTable* users);
 std::string FormatAclFile(const std::vector<AclUserRef>& users);
 
-// Parses "<name> <rule> …" and adds the user to the table, replacing one of the same name. Returns
-// kInvalidArgument for an invalid rule. The message names the rule, but never a password.
+// Parses "<name> <rule> ..." and adds the user to the table, replacing one of the same name.
+// Returns kInvalidArgument for an invalid rule. The message names the rule, but never a password.
 Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
                          AclUserTable* users);
 // Returns a definition that AddConfiguredUser parses back into this user. It is safe as an INI
@@ -50,11 +50,13 @@ std::optional<config::Conflict> FindConflict(const UserOptions& options);
 // Returns the users that the configuration defines, or kConfig if a definition is invalid.
 Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
-// Compares the users in this node's configuration with the cluster's replicated users, which take
-// precedence (cluster/membership/cluster_config.h), and reports each difference. Thread-safe. If
-// the configuration sets a password and the cluster has none, this node still demands it, as a
-// restarted Redis would. That ends when the cluster gets a password, or when a client of this node
-// removes the password.
+// Compares the ACL users in this node's configuration with the cluster's replicated users, and
+// reports each difference. The replicated users take precedence
+// (cluster/membership/cluster_config.h). Thread-safe.
+//
+// There is one exception: if the configuration sets a password and the cluster has none, this node
+// still requires the password, as a restarted Redis would. It does so until the cluster gets a
+// password, or a client of this node removes the password.
 class ConfiguredUsers {
  public:
   // `users` and `config` must outlive the object. `table` comes from ReadConfiguredUsers.
@@ -64,8 +66,8 @@ class ConfiguredUsers {
   const AclUserTable& table() const { return table_; }
   void SetOptions(const UserOptions& options);
 
-  // Makes logins use the configured default user, if there is one, while the cluster's default user
-  // needs no password.
+  // If the configuration defines a default user, makes logins use that definition for as long as
+  // the cluster's default user needs no password.
   void HoldDefault();
   // Returns true if the configuration sets a password and the cluster has none. Also remembers the
   // result for ReleaseIfReplicated.
@@ -74,14 +76,14 @@ class ConfiguredUsers {
   // Call it periodically.
   void ReleaseIfReplicated();
 
-  // Logs a warning for each configured user that differs from the cluster's. The caller must hold a
-  // stripe, unless no client is served yet.
+  // Logs a warning for each configured user that differs from the cluster's. Once clients are being
+  // served, the caller must hold a stripe lock.
   void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
   // Returns the names of the users that ReportDifferences has warned about and that still differ. A
   // later ACL SETUSER never adds a user to the list.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
-  // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is
-  // still not in force.
+  // Clears the Unapplied() list after ACL LOAD or ACL SAVE. The default user stays on the list if
+  // requirepass is still not in force.
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
   // Read and write the aclfile, for ACL LOAD and ACL SAVE. Error messages are meant for the client.
@@ -89,7 +91,8 @@ class ConfiguredUsers {
   Status SaveFile();
   // Returns the `user` lines for CONFIG REWRITE.
   std::vector<std::string> Lines() const;
-  // Returns true if the default user has this password; "" means none.
+  // Returns true if `password` is the default user's password. An empty string stands for no
+  // password.
   bool IsPasswordInForce(const std::string& password) const;
   // Returns the internal write that gives the default user the current requirepass.
   std::vector<std::string> MakePasswordCommand() const;

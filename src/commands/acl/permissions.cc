@@ -26,7 +26,7 @@ uint8_t AccessFor(uint16_t key_flags) {
   return access;
 }
 
-// Returns true if the command needs the permission for the selected database.
+// Returns true if the command needs permission to access the selected database.
 bool UsesSelectedDatabase(const commands::Command& command) {
   // Use the spec that COMMAND shows. `command` may be a variant with other flags, and so with other
   // ACL categories.
@@ -93,8 +93,8 @@ const AclPermissions::CommandSet& AclPermissions::Everything() {
   return everything;
 }
 
-// Returns the command together with its subcommands, because a rule for a container covers them
-// too.
+// Returns the command together with its subcommands, because a rule for a container command such as
+// CONFIG also covers its subcommands.
 AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& command) {
   CommandSet set;
   set.set(static_cast<size_t>(command.id));
@@ -120,8 +120,8 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
   return category ? sets.at(*category) : CommandSet();
 }
 
-// Turns a selector's rules into a command bitmap. Skips unknown names, which another version may
-// have stored.
+// Turns a selector's rules into a command bitmap. Skips unknown command names, which another Kiwi
+// version may have stored.
 AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {
@@ -166,7 +166,8 @@ AclPermissions::AclPermissions(const AclUserRules& rules) {
 
 // --- checks ---
 
-// Finds the keys of the checked command once for all selectors.
+// Caches the keys of the command being checked, so that they are not extracted again for each
+// selector.
 class AclPermissions::KeyCache {
  public:
   const std::vector<commands::KeyUse>& Of(const commands::Command& command, commands::Args args) {

@@ -1,8 +1,8 @@
 // The compiled permissions of an ACL user: a bitmap of command ids, key and channel patterns, and
 // databases. They are immutable, so any thread may use them.
 //
-// Every command that runs on behalf of a user passes Check: before it runs or is queued, again at
-// EXEC, and for each call of a script.
+// Check is called for every command that runs on behalf of a user: before the command runs or is
+// queued, again at EXEC, and for each command that a script calls.
 #pragma once
 
 #include <bitset>
@@ -21,7 +21,8 @@
 
 namespace kiwi::acl {
 
-// Ordered as in Redis. If several selectors refuse a command, the highest value is reported.
+// Ordered as in Redis. If several selectors deny a command, the DeniedKind with the highest value
+// is reported.
 enum class DeniedKind : uint8_t {
   kNothing,
   kDatabase,
@@ -52,17 +53,18 @@ class AclPermissions {
 
   // Returns true if everything is allowed, including the commands of future versions.
   bool unrestricted() const { return unrestricted_; }
-  // Checks a call, whose arity must be valid. `db` is the database that is selected when it runs.
+  // Checks whether the call is allowed. Its arity must already be valid. `db` is the database that
+  // will be selected when the call runs.
   Denied Check(const commands::Command& command, commands::Args args, int64_t db) const;
   // Returns true if any selector allows the key. `key_flags` are KeyFlag bits that say what the
   // command does with it.
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
-  // Returns true if any selector allows the channel. A PSUBSCRIBE pattern (`is_pattern`) must
-  // equal an allowed one exactly.
+  // Returns true if any selector allows the channel. A PSUBSCRIBE pattern (`is_pattern`) must be
+  // identical to one of the allowed patterns.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
-  // Returns an error text if the call has an option that can read any key (BY and GET of SORT) and
-  // the user may not read all keys. Otherwise returns "". Unlike Check, it applies when the command
-  // runs, not when MULTI queues it.
+  // Returns an error message if the call has an option that can read arbitrary keys (SORT's BY and
+  // GET) and the user may not read all keys. Otherwise returns "". Unlike Check, this is called
+  // only when the command runs, not when MULTI queues it.
   std::string CheckOptions(const commands::Command& command, commands::Args args, int64_t db) const;
 
  private:
@@ -93,8 +95,8 @@ class AclPermissions {
   static bool AllowsChannel(const Selector& selector, std::string_view channel, bool is_pattern);
   static bool AllowsDatabases(const Selector& selector, const commands::Command& command,
                               commands::Args args, int64_t db, int* position);
-  // Returns why the selector denies the call, or kNothing. Sets *position to the denied argument,
-  // if there is one.
+  // Returns why the selector denies the call, or kNothing. If a specific argument is denied, sets
+  // *position to its index.
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, int64_t db, KeyCache& keys, int* position);
 

@@ -20,8 +20,8 @@
 namespace kiwi::acl {
 namespace {
 
-// Commands and categories that only other servers or earlier versions of Kiwi have. Rules may name
-// them, so that ACL files from those servers still load. A name that ends with "." or "|" is a
+// Commands and categories that exist only in other servers or in earlier Kiwi versions. Rules may
+// name them, so that ACL files from those servers still load. A name that ends with "." or "|" is a
 // prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
@@ -92,8 +92,8 @@ bool Covers(std::string_view later, std::string_view earlier) {
          (earlier.size() == later.size() || earlier[later.size()] == '|');
 }
 
-// Appends the rule and drops those that it overrides, so that the list stays short however often a
-// user changes.
+// Appends the rule and drops the earlier rules that it overrides, so that the list stays short no
+// matter how often the user is modified.
 void AddCommandRule(std::string_view rule, std::vector<std::string>* rules) {
   const std::string lower = AsciiLower(rule.substr(1));
   std::erase_if(*rules, [&](const std::string& earlier) {
@@ -151,7 +151,7 @@ void SetAllChannels(bool all, AclSelectorRules* selector) {
   selector->channels.clear();
 }
 
-// Replaces the databases by a list such as "0,1".
+// Replaces the selector's allowed databases with those in `list`, such as "0,1".
 AclError SetDatabases(std::string_view list, AclSelectorRules* selector) {
   std::vector<int64_t> databases;
   for (size_t begin = 0; begin <= list.size();) {
@@ -396,7 +396,8 @@ std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector, AclFo
     std::string access;
     if (key.access == kReadsKeys) access = "%R";
     if (key.access == kWritesKeys) access = "%W";
-    // A plain "~*" would be read as allkeys, after which other patterns are rejected.
+    // Save the pattern "*" as "%RW~*". A plain "~*" would be parsed as allkeys, after which further
+    // key patterns are rejected.
     if (access.empty() && key.pattern == "*" && form == AclForm::kSaved) access = "%RW";
     rules.push_back(access + "~" + key.pattern);
   }

@@ -1,6 +1,6 @@
-// The rules of ACL users: the words that ACL SETUSER takes, in a normal form. The log, checkpoints
-// and snapshots store this form. It does not depend on the command table, so nodes of different
-// versions store the same bytes. Each node compiles it into AclPermissions.
+// ACL user rules: the words that ACL SETUSER takes, in a normalized form. The log, checkpoints and
+// snapshots store this form. It does not depend on the command table, so nodes that run different
+// versions store the same bytes. Each node compiles the rules into AclPermissions.
 #pragma once
 
 #include <cstdint>
@@ -68,7 +68,7 @@ enum class AclError : uint8_t {
   kAfterAllChannels,  // A channel pattern after &*.
   kNoSuchPassword,
   kBadHash,
-  kArgOfSubcommand,  // A first argument of a subcommand, as in +config|get|port.
+  kArgOfSubcommand,  // The rule restricts a subcommand's first argument, as in +config|get|port.
   kDatabaseOutOfRange,
 };
 // Returns Redis's text for the error, without a code.
@@ -90,8 +90,8 @@ AclUserRules NewUser(const AclRuleContext& context);
 // Applies one rule. An error may leave `user` partly changed, so apply rules to a copy.
 AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclUserRules* user);
 
-// Joins the words between "(" and ")" into one rule. Returns the word where an unclosed selector
-// begins, or null.
+// Copies `words` to `rules`, joining the words of each "(...)" selector into one rule. If a
+// selector is not closed, returns its first word. Otherwise returns null.
 const std::string_view* JoinSelectors(const std::vector<std::string_view>& words,
                                       std::vector<std::string>* rules);
 
@@ -102,24 +102,24 @@ std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexa
 // Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
-// Returns the current name of a command that a rule names, so that a rule written for version 0.9
-// still allows or denies a command that has since been renamed.
+// Maps a command name in a rule to the command's current name, so that a rule written for version
+// 0.9 still applies to a command that has since been renamed.
 std::string_view CurrentCommandName(std::string_view name);
 
 // Converts between a user and the value of its record (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
 
-// The text form of a user's rules. kShown is the form of Redis's ACL LIST. A few rules cannot be
-// parsed back from it, so files use kSaved, which quotes or rewrites those rules.
+// The text form of a user's rules. kShown matches the output of ACL LIST in Redis. A few rules
+// cannot be parsed back from that form, so files use kSaved, which quotes or rewrites those rules.
 enum class AclForm : uint8_t { kShown, kSaved };
 
 // Both return the rules that recreate the selector's patterns, such as "~a*" and "&*".
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector,
                                          AclForm form = AclForm::kShown);
 std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector);
-// Returns "+@all" or "-@all", and then the rules in the order in which they were given. Names that
-// only another version knows are left out.
+// Returns "+@all" or "-@all", and then the command rules in the order in which they were given.
+// Omits rules for commands that only another Kiwi version knows.
 std::vector<std::string> CommandRules(const AclSelectorRules& selector);
 // Returns "alldbs", "resetdbs", or a rule such as "db=0,1".
 std::string DatabaseRule(const AclSelectorRules& selector);

@@ -61,8 +61,8 @@ std::string AclUser::Describe(AclForm form) const {
   for (size_t i = 0; i < rules.selectors.size(); ++i) {
     std::vector<std::string> words = SelectorRules(*this, i, form);
     for (std::string& word : words) {
-      // Quote words that the file parser would misread: it splits a selector with SplitArgs,
-      // and ends it at a final ')'.
+      // Quote words that the ACL file parser would misread. That parser splits a selector with
+      // SplitArgs, and takes a trailing ')' as the end of the selector.
       const bool misread = i == 0 ? HasBlanks(word) : NeedsQuotes(word) || word.ends_with(')');
       if (misread && form == AclForm::kSaved) word = QuoteRule(word);
     }
@@ -115,8 +115,8 @@ std::vector<AclUserRef> AclUsers::All() const {
   MutexLock lock(mu_);
   std::vector<AclUserRef> all;
   all.reserve(users_.size());
-  // Apply HoldDefault here too, or ACL SAVE and CONFIG REWRITE would drop a password that only this
-  // node demands.
+  // List the held default user (see HoldDefault) instead of the replicated one. Otherwise ACL SAVE
+  // and CONFIG REWRITE would drop a password that only this node requires.
   for (const auto& [name, user] : users_) {
     all.push_back(held_default_ && name == kDefaultUser ? default_user : user);
   }
@@ -251,8 +251,8 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// Builds a user from its record. `text` is null only for a default user that has no record, and so
-// needs no password.
+// Builds a user from its record, `text`. Only the default user can lack a record (`text` is null),
+// in which case it needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);
   return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
@@ -267,7 +267,7 @@ namespace {
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
 
-// The record with the user names of the last applied configuration, each preceded by a space.
+// This record lists the user names from the last applied configuration, each preceded by a space.
 constexpr std::string_view kNamesInFile = "users-in-file";
 
 std::string JoinNames(const AclUserTable& users) {
@@ -288,8 +288,8 @@ void StoreFile(keyspace::Records& records, const AclUserTable& users) {
   records.Set(kNamesInFile, JoinNames(users));
 }
 
-// Parses pairs of a name and a record. Writes an error reply and returns false if they are
-// malformed.
+// Parses the arguments as <user> <record> pairs. If they are malformed, writes an error reply and
+// returns false.
 bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   if (args.size() % 2 == 0) {
     reply.Error(commands::kSyntaxError);

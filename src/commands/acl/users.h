@@ -1,9 +1,9 @@
-// The ACL users of this node. Users are records of the keyspace, such as "user:alice", and change
-// through the log, so all nodes have the same ones. AclUsers follows the records and keeps each
-// user compiled.
+// The ACL users on this node. Each user is stored as a keyspace record, such as "user:alice", and
+// changes only through the log, so all nodes have the same users. AclUsers watches those records
+// and keeps a compiled form of each user.
 //
 // A session caches its AclUser, and looks it up again when version() changes. That costs one
-// comparison per command, and no lock while users do not change.
+// comparison per command, and takes no lock as long as no user changes.
 #pragma once
 
 #include <atomic>
@@ -26,7 +26,8 @@
 namespace kiwi::acl {
 
 inline constexpr std::string_view kUserRecords = "user:";
-// The record with the number of users ever deleted, in decimal. Missing until the first deletion.
+// This record holds the total number of user deletions, in decimal. It does not exist until the
+// first deletion.
 inline constexpr std::string_view kDeletedUsersRecord = "users-deleted";
 
 // Immutable: a changed user is a new object.
@@ -40,8 +41,8 @@ struct AclUser {
         permissions(rules) {}
 
   const std::string name;
-  // An id that stays the same when the user changes, but not when it is deleted and created
-  // again. Local to this process.
+  // An id that survives changes to the user. A user that is deleted and recreated gets a new id.
+  // Local to this process.
   const uint64_t life;
   const uint64_t digest;  // The UserDigest of the user's record.
   const AclUserRules rules;
@@ -56,10 +57,11 @@ struct AclUser {
 };
 using AclUserRef = std::shared_ptr<const AclUser>;
 
-// Builds a user from the records alone, or returns null if there is none. Scripts use this, because
-// they run on every node and must depend only on replicated state.
+// Builds a user from the records alone, or returns null if there is no such user. Scripts use this,
+// because they run on every node and must depend only on replicated state.
 AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name);
-// Returns a hash of the user's record, which is equal on all nodes, or 0 if there is no record.
+// Returns a hash of the user's record, or 0 if there is no record. The hash is the same on all
+// nodes.
 uint64_t UserDigest(const keyspace::Records& records, std::string_view name);
 
 // The compiled users of this node, kept in step with their records. Thread-safe.
@@ -70,15 +72,15 @@ class AclUsers final : public keyspace::RecordListener {
   // Loads the users and follows their changes from now on. Call this once, before clients are
   // served and while no entry is being applied.
   void Follow(keyspace::Records* records);
-  // Sets a callback that runs on the applying thread when an existing user changes. It must be
-  // quick. `now` is null if the user was deleted. Set it before Follow.
+  // Sets a callback that runs on the applier's thread when an existing user changes. The callback
+  // must be quick. `now` is null if the user was deleted. Call SetOnChanged before Follow.
   using OnChanged = std::function<void(const AclUser& before, const AclUser* now)>;
   void SetOnChanged(OnChanged on_changed) { on_changed_ = std::move(on_changed); }
 
   // Returns a number that increases whenever any user changes. Never 0.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
-  // Makes sessions look their user up again, for per-user settings that are stored elsewhere, such
-  // as user-priorities.
+  // Forces sessions to look up their user again. Call it after changing a per-user setting that is
+  // stored elsewhere, such as user-priorities.
   void Touch() { version_.fetch_add(1); }
 
   // Returns null if there is no such user.
@@ -87,20 +89,20 @@ class AclUsers final : public keyspace::RecordListener {
   std::vector<AclUserRef> All() const KIWI_EXCLUDES(mu_);  // Sorted by name.
   // Returns null if the user is missing or disabled, or the password is wrong.
   AclUserRef Authenticate(std::string_view name, std::string_view password) const;
-  // Returns false once the user was deleted, even if a new user has the same name.
+  // Returns false if `user` has been deleted, even if a new user now has the same name.
   bool Exists(const AclUser& user) const;
 
   // Returns true if the replicated default user is enabled and needs no password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Makes logins of the default user follow `rules` for as long as its replicated record has no
-  // password, or until ReleaseDefault. This ensures that a node whose configuration sets a password
-  // never admits clients without it.
+  // Authenticates the default user against `rules` for as long as its replicated record has no
+  // password, or until ReleaseDefault is called. This ensures that a password in the node's
+  // configuration is always enforced.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);
 
-  // Makes Find and Authenticate use the users in `newest` until NoteCaughtUp is called. A node that
-  // has just started may have applied only part of its log, so its own users may be outdated. Call
-  // this before the node starts.
+  // Makes Find and Authenticate use the users in `newest` until NoteCaughtUp is called. This is
+  // needed because a node that has just started may have applied only part of its log, so the
+  // applied users may be outdated. Call this before the node starts.
   void Presume(const keyspace::Records& newest) KIWI_EXCLUDES(mu_);
   // Notes that the node has applied every write that was acknowledged before it started.
   void NoteCaughtUp() KIWI_EXCLUDES(mu_);
@@ -155,22 +157,22 @@ class AclUsers final : public keyspace::RecordListener {
 //
 // The internal writes that change users. Passwords are hashed before they reach the log.
 
-// <user> <allchannels|resetchannels> [rule …]: changes or creates a user. The second argument is
-// the acl-pubsub-default of the client's node.
+// Changes or creates a user. Arguments: <user> <allchannels|resetchannels> [rule ...]. The second
+// argument is the acl-pubsub-default setting of the client's node.
 inline constexpr std::string_view kSetUserCommand = "_user-set";
-// <user> …: deletes users, and replies with the number deleted.
+// Deletes users, and replies with the number deleted. Arguments: <user> ...
 inline constexpr std::string_view kDeleteUsersCommand = "_user-delete";
-// [<user> <record>] …: replaces all users by those of an ACL file. The default user stays if it is
-// not named.
+// Replaces all users with those from an ACL file. The default user is kept if it is not listed.
+// Arguments: [<user> <record>] ...
 inline constexpr std::string_view kReplaceUsersCommand = "_users";
-// [<user> <record>] …: sets the users that a node's configuration names, and deletes those that
-// only the previous configuration named. Other users stay.
+// Sets the users defined in a node's configuration, and deletes users that were in the previous
+// configuration but are not in this one. Other users are kept. Arguments: [<user> <record>] ...
 inline constexpr std::string_view kFileUsersCommand = "_users-file";
-// [<user> <record>] …: works like kFileUsersCommand, but only if no user has been set yet. It gives
-// a new cluster the users of its first leader.
+// Gives a new cluster the users configured on its first leader. Works like kFileUsersCommand, but
+// only if no user has been set yet. Arguments: [<user> <record>] ...
 inline constexpr std::string_view kFirstUsersCommand = "_users-first";
 
-// The prefix that the names of all internal user commands share.
+// The common name prefix of all internal commands that change ACL users.
 inline constexpr std::string_view kUsersCommandPrefix = "_user";
 
 // Applies an internal user command, such as kSetUserCommand, to `records`. Any other command is

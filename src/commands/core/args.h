@@ -1,7 +1,7 @@
 // Argument parsing, typed key lookups and common error texts for handlers.
 //
-// A function that takes a Context and returns bool has replied with an error if it returns false.
-// The handler then just returns.
+// Functions here that take a Context and return bool write an error reply before returning false,
+// so the handler only needs to return.
 #pragma once
 
 #include <algorithm>
@@ -44,7 +44,7 @@ inline bool EqualsIgnoreCase(std::string_view text, std::string_view lower) {
 // Cuts `text` at its first NUL, as Redis does when it quotes an argument in an error.
 std::string_view UpToNul(std::string_view text);
 
-// One row of a table of alternatives, such as MIN | MAX. `word` is in lower case.
+// One entry in a table of alternative keywords, such as MIN | MAX. `word` must be in lower case.
 template <typename T>
 struct Keyword {
   std::string_view word;
@@ -103,8 +103,8 @@ class ArgParser {
     return value;
   }
   bool EatFlag(std::string_view word, bool* flag) { return Eat(word) && (*flag = true); }
-  // Consumes one of `keywords` into *chosen. Fails with a syntax error if *chosen already holds a
-  // different one.
+  // If the next argument is one of `keywords`, consumes it and stores its value in *chosen. Fails
+  // with a syntax error if *chosen already holds a different value.
   template <typename T, size_t kCount>
   bool EatExclusive(const Keyword<T> (&keywords)[kCount], std::optional<T>* chosen,
                     size_t values = 0) {
@@ -145,7 +145,7 @@ class ArgParser {
   void Require(bool condition, std::string_view error = kSyntaxError) {
     if (!condition) Fail(error);
   }
-  // Records `error` and skips the next argument, for an option that the command does not know.
+  // Rejects an unknown option: records `error` and skips the next argument.
   void Reject(std::string_view error = kSyntaxError) {
     Fail(error);
     Next();
@@ -172,8 +172,8 @@ bool CountArg(Context& ctx, std::string_view text, int64_t* count);
 // Parses the index of an existing database.
 bool DbArg(Context& ctx, std::string_view text, int* index);
 
-// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats the three
-// alike.
+// Returns true if the remaining arguments, starting at args[at], are ASYNC, SYNC or nothing. Kiwi
+// treats all three cases alike.
 bool IsFlushMode(Args args, size_t at);
 
 // Looks up the key, which counts as an access for eviction. Sets *object to null if the key is
@@ -181,8 +181,8 @@ bool IsFlushMode(Args args, size_t at);
 bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
                 const keyspace::Object** object);
 
-// Replies with the error for a wrong number of arguments, for rules that CommandSpec::arity cannot
-// express.
+// Replies with the "wrong number of arguments" error. Use it for argument count rules that
+// CommandSpec::arity cannot express.
 void ReplyArityError(Context& ctx, std::string_view name);
 
 struct ExpireUnit {
@@ -191,14 +191,14 @@ struct ExpireUnit {
 
   bool operator==(const ExpireUnit&) const = default;
 };
-// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time in
-// '<name>' command" if the time overflows, or if `positive_only` is set and the argument is not
-// above 0.
+// Converts an expiry argument to an absolute time on the replicated clock. Fails with "invalid
+// expire time in '<name>' command" if the time overflows, or if `positive_only` is set and the
+// argument is not above 0.
 bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positive_only,
                std::string_view name, int64_t* at_ms);
 
-// Limits a reply that can be far larger than the request and the data together, such as MGET of one
-// large key many times, or HRANDFIELD with a negative count.
+// Limits the size of a reply that can be far larger than the request and the stored data together.
+// Examples are an MGET that repeats one large key many times, and HRANDFIELD with a negative count.
 class ReplyBound {
  public:
   explicit ReplyBound(Context& ctx) : ReplyBound(ctx.reply, ctx.deferred) {}

@@ -90,7 +90,8 @@ class NamedValues {
  public:
   NamedValues(const Command& command, Args args, const Db& db) {
     std::vector<KeyUse> uses;
-    if (!FindKeyUses(command, args, &uses)) return;  // Malformed calls hold no stripe.
+    // A malformed call holds no stripe locks, so do not look up its keys.
+    if (!FindKeyUses(command, args, &uses)) return;
     for (const KeyUse& use : uses) {
       const std::string_view key = args[static_cast<size_t>(use.position)];
       if ((use.flags & kKeyAccess) == 0 && command.Is(kWrite) && !stores_) {
@@ -105,8 +106,8 @@ class NamedValues {
 
   const std::vector<const Object*>& sources() const { return sources_; }
 
-  // Returns the cost of the whole call, given the cost of computing its result. Accounts for the
-  // target's old value.
+  // Returns the cost of the whole call: `result`, the cost of computing the result, adjusted for
+  // replacing the target's old value.
   Cost Storing(const Cost& result) const {
     const Cost replaced = CostOfValue(target_);
     return {.work = kElementWork + result.work + replaced.work,
@@ -135,8 +136,8 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
 
 // Charges a call's two estimates to `budget`, passing each through `adjust`, which may lower it.
 // Returns false if the call must be refused. CommandSpec::excess must fit the budget, whereas
-// CommandSpec::cost may overdraw it. Computing `cost` may visit whole values, so a budget that is
-// already overdrawn refuses the call before that.
+// CommandSpec::cost may overdraw it. If the budget is already overdrawn, the call is refused
+// without computing `cost`, because that computation may itself visit whole values.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -218,7 +219,8 @@ Cost CostOfDifference(const Command& command, Args args, const Db& db) {
 }
 
 Cost CostOfDatabases(const Command&, Args, const Db& db) {
-  constexpr int64_t kWatchWork = 50'000;  // Thousands of keys may be marked as modified.
+  // The call may have to mark thousands of watched keys as modified.
+  constexpr int64_t kWatchWork = 50'000;
   constexpr int64_t kDatabaseWork = 1000;
   return {.work = kWatchWork + kDatabaseWork * db.keyspace().databases()};
 }
@@ -238,8 +240,8 @@ Cost CostOfRepeatedKeys(const Command& command, Args args, const Db& db) {
 }
 
 Cost CostOfStringTo(uint64_t end, Args args, const Db& db) {
-  // Charge nothing for a string above the limit, so that the client gets Redis's error from the
-  // handler.
+  // Charge nothing if the string would exceed proto-max-bulk-len, so that the handler runs and
+  // replies with Redis's usual error.
   if (std::cmp_greater(end, db.keyspace().Get(&KeyspaceOptions::proto_max_bulk_len))) return {};
   const Object* const object = db.FindNoTouch(args[1]);
   if (object != nullptr && object->type() != keyspace::Type::kString) return {};
@@ -269,8 +271,8 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     return true;
   }
   const Db db(keyspace_, static_cast<int>(db_index), access_);
-  // Each estimate measures growth from the key's size before the transaction, so count only the
-  // largest per key.
+  // Each estimate measures growth from the key's size before the transaction, so estimates for the
+  // same key overlap. Count only the largest one.
   return TakeEstimates(command, args, db, budget_, [&](Cost cost) {
     if (cost.growth == 0) return cost;
     int64_t& counted = growth_by_target_[{db_index, cost.target}];

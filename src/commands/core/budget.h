@@ -2,15 +2,16 @@
 // Every node applies each unit, and applies it again after a restart, so a runaway unit would take
 // down the whole cluster (docs/decisions/047-bounded-apply.md).
 //
-// A unit starts with a Budget from apply-work-limit and apply-growth-limit. Before a handler runs,
-// Afford charges the estimates from the command's row (CommandSpec::cost and excess), and refuses
-// the call if the budget does not allow it. A handler that learns its cost only as it runs calls
-// Spend. That may overdraw the budget, in which case the unit's next expensive command is refused.
+// A unit starts with a Budget set by apply-work-limit and apply-growth-limit. Before a handler
+// runs, Afford charges the estimates from the command's spec (CommandSpec::cost and excess), and
+// refuses the call if the budget does not allow it. If a handler only learns its cost while
+// running, it calls Spend. Spend may overdraw the budget, in which case the unit's next expensive
+// command is refused.
 //
 // All nodes must refuse the same calls. So a Cost is computed only from arguments, element counts
 // and value lengths, never from time, allocated memory, or the reply that one node writes for its
-// client. The functions for CommandSpec::growth at the end are different: they estimate allocated
-// memory for maxmemory, on one node, before a write enters the log.
+// client. The CommandSpec::growth functions at the end of this file serve a different purpose: they
+// estimate allocated memory for maxmemory, on one node, before a write enters the log.
 #pragma once
 
 #include <cstddef>
@@ -73,7 +74,8 @@ class Budget {
 
 // --- for handlers ---
 
-// Charges the budget of the handler's transaction or script. `budget` may be null.
+// Charges `cost` to the budget of the handler's transaction or script. Does nothing if `budget` is
+// null.
 inline void Spend(Budget* budget, const Cost& cost) {
   if (budget != nullptr) budget->Spend(cost);
 }
@@ -84,8 +86,8 @@ Text SpendOnFloat(Budget* budget, Text text) {
   Spend(budget, {.work = 8 * static_cast<int64_t>(text.size())});
   return text;
 }
-// Returns a copy of ctx.budget, or a fresh budget if that is null, with `allowance` added. For
-// handlers that learn their cost only while they read their input.
+// Returns a copy of ctx.budget with `allowance` added. Starts from a fresh budget if ctx.budget is
+// null. Meant for handlers that only learn their cost while reading their input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);
 // Replies with kOverBudget and exhausts ctx.budget, if there is one. The handler must not have
 // changed anything.
@@ -93,8 +95,8 @@ void RefuseOverBudget(Context& ctx);
 
 // --- for CommandSpec::cost ---
 
-// Returns a cost of zero. For commands whose work is bounded by their arguments, by the data that
-// they remove, or (reads only) by their reply.
+// Returns a cost of zero. Use it for commands whose work is bounded by the size of their arguments
+// or of the data that they remove, and for reads whose work is bounded by the size of their reply.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
 // Marks a command whose handler calls Spend itself. Unlike NoCost, this makes Afford refuse the
 // call if the budget is already overdrawn.
@@ -108,15 +110,15 @@ Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 
 // --- for CommandSpec::excess ---
 
-// Returns the work of reading keys that the call names repeatedly. The first two reads of each key
-// are free.
+// Returns the cost of rereading keys that appear several times in the arguments. The first two
+// reads of each key are free.
 Cost CostOfRepeatedKeys(const Command& command, Args args, const keyspace::Db& db);
-// Returns the cost of making the string at args[1] at least `end` bytes long.
+// Returns the cost of growing the string at key args[1] to at least `end` bytes.
 Cost CostOfStringTo(uint64_t end, Args args, const keyspace::Db& db);
 
 // --- for the callers of handlers ---
 
-// Returns true if no budget can refuse the command before its handler runs.
+// Returns true if Afford never refuses this command, whatever the budget.
 inline bool IsAlwaysAffordable(const Command& command) {
   const CommandSpec& spec = *command.spec;
   if (spec.excess != nullptr) return false;
@@ -124,15 +126,17 @@ inline bool IsAlwaysAffordable(const Command& command) {
   return command.Is(kFast | kCheap | kInternal) || !command.Is(kWrite | kReadOnly);
 }
 // Charges the estimated cost of a call to `budget`, which is null outside transactions and scripts.
-// Returns false if the call must be refused. The caller holds the command's stripes.
+// Returns false if the call must be refused. The caller must hold the stripe locks for the
+// command's keys.
 [[nodiscard]] bool Afford(const Command& command, Args args, const keyspace::Db& db,
                           Budget* budget);
 
 // Returns the growth of a write that stores its arguments.
 int64_t GrowthOfStoredArgs(const Command& command, Args args, const keyspace::Db& db);
 
-// Predicts from the current values of its keys whether a transaction fits its budget, so that it
-// can be refused as a whole before it changes anything. The caller holds the transaction's stripes.
+// Predicts whether a transaction fits its budget, based on the current values of its keys. This
+// lets the whole transaction be refused before it changes anything. The caller must hold the
+// transaction's stripe locks.
 class TransactionEstimate {
  public:
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
@@ -155,7 +159,8 @@ class TransactionEstimate {
 // sizes up by as much as a quarter.
 constexpr uint64_t Allocated(uint64_t bytes) { return bytes + bytes / 4; }
 
-// Returns the growth of a write after which the string at args[1] has at least `end` bytes.
+// Returns the memory growth of a write that extends the string at key args[1] to at least `end`
+// bytes.
 uint64_t GrowthOfStringTo(uint64_t end, Args args, const keyspace::Db* db);
 
 // --- for writes that pad the string at args[1] with zeros, such as SETRANGE ---

@@ -19,8 +19,8 @@ enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
 // Returns "high", "normal" or "low".
 std::string_view ClientPriorityName(ClientPriority priority);
 
-// Selects which acknowledged writes a read must see (docs/decisions/017): all of them
-// (kLinearizable), those older than max_staleness_ms (kBounded), or none (kAny).
+// Selects which acknowledged writes a read is guaranteed to see (docs/decisions/017): all of them
+// (kLinearizable), those older than max_staleness_ms (kBounded), or no guarantee (kAny).
 enum class ReadLevel : uint8_t { kLinearizable, kBounded, kAny };
 
 struct ReadConsistency {
@@ -34,8 +34,8 @@ std::string ReadConsistencyText(const ReadConsistency& consistency);
 
 inline constexpr std::string_view kInvalidClientName =
     "ERR Client names cannot contain spaces, newlines or special characters.";
-// Accepts printable ASCII without spaces, which cannot break a line of CLIENT LIST. An empty name
-// is valid.
+// Returns true if `name` is printable ASCII without spaces, and so cannot corrupt a CLIENT LIST
+// line. An empty name is valid.
 bool ValidClientName(std::string_view name);
 
 // A snapshot of one connection. See https://redis.io/commands/client-list
@@ -65,7 +65,7 @@ struct ClientInfo {
   size_t queued_bytes = 0;    // Commands queued by MULTI.
   size_t reply_buffer_bytes = 0;
   size_t reply_buffer_peak = 0;
-  size_t unsent_replies = 0;  // Output blocks besides the reply buffer.
+  size_t unsent_replies = 0;  // Output blocks, not counting the reply buffer.
   size_t unsent_bytes = 0;
   size_t memory_bytes = 0;  // All buffers, and the connection itself.
   uint64_t input_bytes = 0;
@@ -95,7 +95,7 @@ std::string ClientFlags(const ClientInfo& client);
 // Returns one line of CLIENT LIST, without the line break.
 std::string FormatClientInfo(const ClientInfo& client);
 
-// Selects the connections that meet all conditions which are set.
+// A filter that matches a connection only if all of the conditions that are set hold.
 struct ClientFilter {
   std::vector<uint64_t> ids;  // Sorted. Empty matches all.
   std::optional<ClientType> type;

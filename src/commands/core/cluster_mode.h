@@ -14,7 +14,8 @@ inline constexpr int kNoSlot = -1;
 // kNoSlot, the first key sets it, so one variable can track the slot of several calls.
 bool MergeSlots(const Command& command, Args args, int* slot);
 
-// The reply to a command that can no longer wait for its slot to finish moving to another shard.
+// The error for a command that has to wait for its slot to finish migrating, but cannot wait any
+// longer.
 inline constexpr std::string_view kSlotMovingError =
     "TRYAGAIN A hash slot is being moved between shards";
 
@@ -24,11 +25,13 @@ inline bool ChangesAllSlots(const Command& command) {
          command.spec->group == Group::kServer && (command.spec->categories & kCatKeyspace) != 0;
 }
 
-// Returns true if this shard serves the slots of all the call's keys. The caller holds a stripe.
+// Returns true if this shard serves the slots of all the call's keys. The caller must hold at least
+// one stripe lock.
 bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
 
-// Returns the error for a call that cluster mode forbids, or an empty string. Forbidden calls use a
-// database other than 0, or keys that no argument names. The arity must have been checked.
+// Returns an error message if cluster mode forbids the call, or else an empty string. A call is
+// forbidden if it uses a database other than 0, or accesses keys that are not among its arguments.
+// The arity must have been checked.
 inline std::string_view ClusterModeError(const Command& command, Args args) {
   return command.spec->cluster_mode_error == nullptr ? std::string_view()
                                                      : command.spec->cluster_mode_error(args);

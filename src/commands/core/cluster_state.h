@@ -20,9 +20,10 @@ struct ClusterNode {
   bool failed = false;  // The node has been silent for too long.
   // The Unix time of the member's last message. 0 for the local node, or if none has arrived.
   int64_t heard_ms = 0;
-  int64_t lag_s = 0;            // The time since heard_ms.
-  bool loading = false;         // Receiving a snapshot, or without data. Known only to the leader.
-  uint64_t offset = 0;          // Position in the log. A follower knows only its own.
+  int64_t lag_s = 0;  // Seconds since heard_ms.
+  // The member is receiving a snapshot, or has no data. Only the leader knows this.
+  bool loading = false;
+  uint64_t offset = 0;  // The member's position in the log. A follower knows only its own position.
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
   uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
 

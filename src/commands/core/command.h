@@ -47,8 +47,9 @@ enum Flag : uint32_t {
   kAllowBusy = 1u << 20,
   kMovableKeys = 1u << 21,
   // The remaining flags are Kiwi's own, and COMMAND does not show them.
-  // A write that Redis does not flag as one, such as SCRIPT LOAD. CommandTable::Find returns it
-  // with kWrite added.
+  //
+  // kLogged marks a command that goes through the log although Redis does not flag it as a write,
+  // such as SCRIPT LOAD. CommandTable::Find returns such a command with kWrite added.
   kLogged = 1u << 22,
   // Runs a script: first as a read, and again through the log if the script tries to write
   // (scripting/script_call.h).
@@ -57,7 +58,8 @@ enum Flag : uint32_t {
   // The session runs the command itself: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
   kTransaction = 1u << 25,
   kInternal = 1u << 26,  // Proposed by the server itself, and unknown to clients.
-  // Writes only if an option names a second key (SORT STORE), and otherwise runs as a read.
+  // The command is a write only if an option names a destination key (SORT STORE). Otherwise it
+  // runs as a read.
   kWritesIfStored = 1u << 27,
   // Cheap enough for a net loop although Redis does not flag it as fast, such as SET.
   kCheap = 1u << 28,
@@ -85,10 +87,10 @@ enum class Group : uint8_t {
   kStream,
   kBitmap,
   kRaft,
-  kInherited,  // Only in a row that the command table has not resolved yet.
+  kInherited,  // The default in a spec. The command table replaces it with the inherited group.
 };
 
-// The categories of ACL CAT. AclCategories derives those that follow from flags.
+// The categories of ACL CAT. AclCategories adds the ones that a command's flags imply.
 enum Category : uint32_t {
   kCatKeyspace = 1u << 0,
   kCatRead = 1u << 1,
@@ -113,20 +115,20 @@ enum Category : uint32_t {
   kCatScripting = 1u << 20,
 };
 
-// Positions of keys among the arguments, as in COMMAND INFO. The command's name is at 0. `first` is
-// 0 if there are no keys, and a negative `last` counts from the end. Rows with kMovableKeys use
-// find_keys instead.
+// The positions of the keys among the arguments, as in COMMAND INFO. Position 0 is the command
+// name. `first` is 0 if there are no keys, and a negative `last` counts from the end. Commands with
+// kMovableKeys use find_keys instead.
 struct KeyRange {
   int8_t first = 0;
   int8_t last = 0;
   int8_t step = 0;
 };
 
-// Positions of the channels that ACL checks, in the form of a KeyRange.
+// The positions of the channel arguments that ACL checks. The fields work as in KeyRange.
 struct ChannelRange {
   int8_t first = 0;
   int8_t last = 0;
-  bool are_patterns = false;  // PSUBSCRIBE
+  bool are_patterns = false;  // True if the arguments are patterns, as in PSUBSCRIBE.
 };
 
 // The flags of key specifications, in the order of COMMAND INFO.
@@ -171,17 +173,18 @@ struct Context {
   Args args;
   keyspace::Db& db;  // The selected database, as of the command's timestamp.
   keyspace::Keyspace& keyspace;
-  resp::ReplyWriter& reply;           // Takes exactly one reply.
+  resp::ReplyWriter& reply;           // The handler must write exactly one reply.
   uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
   SessionView* session = nullptr;     // Null for writes, which run without a connection.
   ServerView* server = nullptr;       // Null for writes.
   DeferredReply* deferred = nullptr;  // Null if nothing may be deferred.
   ScriptRun* script = nullptr;        // Set for kScript, and for the commands that a script calls.
-  // Set for the writes of a transaction and for all commands of a script, and otherwise null. Reads
-  // that have a budget never defer their reply.
+  // Set for the writes in a transaction and for all commands in a script, and otherwise null. A
+  // read never defers its reply if this is set.
   Budget* budget = nullptr;
 
-  // The replicated clock, which is the same on all nodes. Use it for decisions.
+  // Returns the replicated clock, which is the same on all nodes. Use it for anything that affects
+  // the command's behavior.
   int64_t now_ms() const { return db.access().now_ms; }
   // The clock for times in replies, such as a TTL. It may be ahead of now_ms().
   int64_t display_ms() const { return db.display_ms(); }
@@ -190,27 +193,28 @@ struct Context {
 using Handler = void (*)(Context&);
 // Lets a write that would change nothing be answered like a read, without going through the log.
 struct NoOp {
-  // Replies as the handler would. Returns false, without a reply, if the write may change
-  // something.
+  // If the write would change nothing, replies as the handler would and returns true. Otherwise
+  // returns false without replying.
   bool (*answer)(Context&) = nullptr;
   // Returns false if the arguments alone rule out a no-op. May be null.
   bool (*possible)(Args) = nullptr;
 };
-// A NoOp::answer for a handler that changes nothing if the key args[1] is missing, such as LPOP.
+// A NoOp::answer for commands such as LPOP, which change nothing if the key in args[1] does not
+// exist.
 template <Handler kHandler>
 bool WithoutKey(Context& ctx) {
   if (ctx.db.Find(ctx.args[1]) != nullptr) return false;
   kHandler(ctx);
   return true;
 }
-// Appends the positions of the keys, and kUnnamedKeys if the call also reads keys that no argument
-// names. Such a call locks all stripes. Returns false if the arguments are malformed.
+// Appends the positions of the keys. Also appends kUnnamedKeys if the call reads keys that are not
+// among its arguments; such a call locks all stripes. Returns false if the arguments are malformed.
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
-// Finds the keys after a key count that is the first argument.
+// The KeyFinder for commands of the form `COMMAND numkeys key [key ...]`.
 bool FindNumberedKeys(Args args, std::vector<int>* positions);
-// Finds the keys after a key count that is the second argument.
+// The KeyFinder for commands of the form `COMMAND arg numkeys key [key ...]`.
 bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
 // Implements CommandSpec::find_databases for a command whose database arguments are always at
@@ -220,14 +224,15 @@ void DatabasesAt(Args /*args*/, std::vector<int>* positions) {
   (positions->push_back(kPositions), ...);
 }
 
-// Returns an upper bound for the bytes that a write adds to the keyspace, for maxmemory. If `db` is
-// null, the bound must follow from the arguments alone. Otherwise the caller holds the stripes of
-// the keys.
+// Returns an upper bound for the bytes that a write adds to the keyspace, for the maxmemory check.
+// If `db` is null, the bound must be computed from the arguments alone. Otherwise the caller holds
+// the stripe locks for the keys.
 using Growth = uint64_t (*)(Args args, const keyspace::Db* db);
 inline constexpr uint64_t kUnknownGrowth = UINT64_MAX;  // The arguments alone give no bound.
 
 struct Command;
-// Estimates the cost of a call (budget.h). The caller has checked the arity and holds the stripes.
+// Estimates the cost of a call (budget.h). The caller must have checked the arity, and must hold
+// the stripe locks for the call's keys.
 using CostFunction = Cost (*)(const Command& command, Args args, const keyspace::Db& db);
 
 struct Blocking;  // commands/core/blocking.h
@@ -243,48 +248,49 @@ enum class Special : uint8_t {
   kDiscard,
   kWatch,
   kUnwatch,
-  kSelect,       // Changes the database of the later commands of a transaction.
+  kSelect,       // Changes the database for the rest of a transaction.
   kLeavesMulti,  // Runs at once, even inside MULTI: QUIT, RESET.
   kPublish,      // Waits for the connection's earlier writes, as a read does.
   kSubscribe,    // Replies with messages, which CLIENT REPLY does not suppress.
   kSync,         // Replies with an RDB file, which is sent in chunks.
-  kMigrate,      // Runs on the receiving node, and proposes its own writes.
+  kMigrate,      // Runs on the client's node, and proposes its own writes.
   kOnce,         // Wraps another command, whose rules apply too (once_call.h).
   kTouch,        // Notes an access to its keys, even with CLIENT NO-TOUCH.
   kTime,         // In a script, returns the time of the log entry.
   kAuth,         // Always carries a password.
   kHello,        // May carry a password.
-  kTracking,     // Subscribes the connection to the names of changed keys.
+  kTracking,     // Subscribes the connection to key invalidation messages.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.
-  kClient,       // The container CLIENT.
-  kTrace,        // Sets the trace of the connection's later requests.
+  kClient,       // The CLIENT container command.
+  kTrace,        // Sets the trace context for the connection's later requests.
   kReplconf,     // Carries the acknowledgements of a Redis replica.
-  kDebug,        // DEBUG, whose SLEEP a script may call in tests.
-  // CONFIG SET. In a transaction, it becomes a kSettings write if it names only cluster settings.
+  kDebug,        // DEBUG. In tests, a script may call DEBUG SLEEP.
+  // CONFIG SET. In a transaction, it becomes a kSettings write if it changes only cluster settings.
   kConfigSet,
   kSettings,  // The internal write that changes cluster settings. Allowed in a transaction.
 };
 
-// Says whether all nodes give the same reply to a command. A script that writes runs on every node,
-// so it may call only commands for which they do.
+// Whether a command gives the same reply on all nodes. A script that writes runs on every node, so
+// it may call only deterministic commands.
 enum class Determinism : uint8_t {
   kIfOnKeys,  // The default: deterministic only if the command is kWrite or kReadOnly.
   kAlways,
   kNever,
 };
 
-// Says how a write treats its keys, which decides their events (key_events.h).
+// How a write treats its keys, which determines the keyspace events that it raises (key_events.h).
 enum class EventRule : uint8_t {
-  kChanges,  // Edits a value. "del" follows the event if the key is gone.
+  kChanges,  // Edits a value. Also raises "del" afterwards if the key is gone.
   kStores,   // Replaces a value. If the result is empty, raises only "del".
   kSets,     // Replaces a string. If the new expiry is in the past, raises only "expired".
   kExpires,  // Changes an expiry. If the new one is in the past, raises only "expired".
   kMoves,    // Changes a source and then a target, each with its own event.
-  kEvicts,   // Removes a key without "del".
+  kEvicts,   // Removes a key without raising "del".
 };
 
-// The keyspace events of a write. The handler reports those that depend on its arguments.
+// The keyspace events that a write raises. Events that depend on the arguments are reported by the
+// handler instead.
 struct KeyEvents {
   char event_class = 0;         // One of keyspace::kEventClasses, or 0 if there are no events.
   std::string_view event = {};  // Empty if the handler reports all events.
@@ -301,13 +307,14 @@ using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
 inline constexpr std::string_view kTipsForAllNodes =
     "request_policy:all_nodes response_policy:all_succeeded";
 
-// Where a command's keys are, and what it does with them. spec.h names the common shapes.
+// Where a command's keys are, and what it does with them. spec.h defines the common layouts.
 struct KeyArgs {
   KeyRange keys = {};
   uint16_t key_flags = 0;  // The flags of the key specification that `keys` implies.
   std::span<const KeySpec> key_specs = {};  // If not empty, used instead of `key_flags`.
   KeyFinder find_keys = nullptr;            // For keys that a range cannot express.
-  // Returns the flags of all keys of a call, if they depend on its options (kKeyVariableFlags).
+  // Returns the flags for all of a call's keys. Set only if the flags depend on the call's options
+  // (kKeyVariableFlags).
   uint16_t (*key_flags_of)(Args) = nullptr;
   // Returns the name of an option that reads keys beyond those in the arguments, such as SORT's BY,
   // or an empty string if the call has none.
@@ -339,25 +346,27 @@ struct CommandTraits {
   uint64_t feature_level = 1;  // Lowest cluster level that allows the command (feature_level.h).
   Growth growth = nullptr;     // Defaults to GrowthOfArgs.
   const Blocking* blocking = nullptr;  // For kBlocking.
-  NoOp no_op = {};                     // For kWrite. Without one, every call is logged.
+  NoOp no_op = {};                     // For kWrite. If unset, every call goes through the log.
   Special special = Special::kNone;
   bool ends_batch = false;  // The connection's later requests run in a separate batch.
-  // Operators need the command during quorum loss (see request/admission.cc).
+  // True if operators need the command during quorum loss (see request/admission.cc).
   bool for_recovery = false;
   Determinism determinism = Determinism::kIfOnKeys;
-  // A call with more arguments than this, such as LPOP with a count, is not treated as fast,
-  // whatever the flags say.
+  // A call with more arguments than this is not treated as fast, whatever the flags say. An example
+  // is LPOP with a count.
   uint8_t fast_args_max = kFewArguments;
   // Returns false if a call of a kFast or kCheap command would run too long for a net loop, because
-  // of a count or a range that the client chose. If null, all calls are short. The caller has
-  // checked the arity.
+  // the client chose a large count or range. If this is null, all calls count as short. The caller
+  // must have checked the arity.
   bool (*is_short)(Args) = nullptr;
   KeyEvents events = {};
-  Effect effect = nullptr;  // If null, replicas get the command as it was sent.
+  Effect effect = nullptr;  // If null, Redis replicas get the command as it was sent.
   Redact redact = nullptr;  // Null if no argument is a secret.
-  // The arguments that the audit log shows, such as a user's name. `last` is `first` or -1.
+  // The arguments that the audit log shows, such as a user name. `last` must equal `first` or be
+  // -1.
   KeyRange audited = {};
-  // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
+  // Returns an error message if cluster mode forbids the call, or else an empty string
+  // (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
   // Estimates the cost that grows with the size of the keys' values. It is charged only inside
   // transactions and scripts. Defaults to NoCost with kFast or kCheap, and otherwise to CostOfKeys.
@@ -366,13 +375,13 @@ struct CommandTraits {
   // also refuse a command outside a transaction or script. Defaults to zero if `cost` is NoCost or
   // MeteredCost, and otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
-  // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the
-  // command uses all databases. If null, the command uses only the selected database. The caller
-  // has checked the arity.
+  // For ACL checks: appends the positions of the arguments that name databases, or kUnnamedKeys if
+  // the command uses all databases. If this is null, the command uses only the selected database.
+  // The caller must have checked the arity.
   void (*find_databases)(Args args, std::vector<int>* positions) = nullptr;
 };
 
-// One row of the command table. spec.h has the functions that make one.
+// One row of the command table. spec.h has the functions that build rows.
 struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
   std::string_view name;      // Lower case. For CLIENT GETNAME, just "getname".
   Handler handler = nullptr;  // Null for most containers, and for commands that the session runs.
@@ -380,9 +389,10 @@ struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
   uint32_t flags = 0;
 };
 
-// Returns the categories that the spec lists, and those that its flags imply in Redis.
+// Returns the ACL categories listed in the spec, plus those that its flags imply in Redis.
 uint32_t AclCategories(const CommandSpec& spec);
-// Returns the listed key specifications, or else the one that `keys` implies, if any.
+// Returns spec.key_specs. If that is empty, returns the key specification implied by spec.keys, if
+// there is one.
 std::vector<KeySpec> KeySpecs(const CommandSpec& spec);
 
 // Returns the memory that storing the arguments takes, including overhead.
@@ -393,7 +403,7 @@ struct Command {
   const CommandSpec* spec = nullptr;
   const Command* parent = nullptr;
   std::string full_name;  // "client|getname"
-  int id = 0;             // Dense and stable within a process, for counters.
+  int id = 0;             // A dense index for per-command counters. Stable only within a process.
   std::vector<Command> subcommands;
 
   bool Is(uint32_t flag) const { return (spec->flags & flag) != 0; }

@@ -59,8 +59,8 @@ using keyspace::StringCursor;
 
 namespace {
 
-// Replies with `bytes`, the part of the string `object` that starts at `offset`. Defers the copy if
-// it is large.
+// Replies with `bytes`, the substring of `object` that starts at `offset`. A large copy is deferred
+// until the stripe locks are released. Returns false if the read must run again on a worker.
 bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t offset,
            CopyBudget& budget) {
   if (budget.Take(bytes.size()) || ctx.deferred == nullptr || !StringCursor::Can(object))

@@ -25,21 +25,21 @@
 
 namespace kiwi::commands {
 
-// The deferred parts of one or more replies. Not thread-safe. Must be destroyed while no stripe is
-// held.
+// The deferred parts of one or more replies. Not thread-safe. Must not be destroyed while a stripe
+// lock is held.
 class DeferredReply {
  public:
-  // Appends one part of a reply. Returns false if it can no longer produce that part, in which case
-  // the whole read runs again. The function must own everything that it reads, because the
-  // command's arguments may be gone when it runs. It must not change data, because it may never
-  // run.
+  // Appends one part of a reply. Returns false if that part can no longer be produced, in which
+  // case the whole read runs again. The function must own everything that it reads, because the
+  // command's arguments may be gone by the time it runs. It must not modify data, because it is not
+  // guaranteed to run.
   using Write = std::function<bool(resp::ReplyWriter& reply)>;
 
   // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns
   // false, because deferred work takes locks and may run long.
   explicit DeferredReply(MayBlock may_block)
       : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
-  // Returns an instance for a reply that nobody will read, which lets handlers skip large values.
+  // Returns an instance for a reply that will be discarded, so handlers can skip large values.
   static DeferredReply Unread() {
     DeferredReply deferred(MayBlock::kYes);
     deferred.unread_ = true;
@@ -49,8 +49,8 @@ class DeferredReply {
   DeferredReply(DeferredReply&&) = default;
   DeferredReply& operator=(DeferredReply&&) = default;
 
-  // Returns true if parts may be deferred on this thread. Call it before Add. On false the handler
-  // must return, and the read runs again on a worker.
+  // Returns true if parts may be deferred on this thread. Call it before Add. If it returns false,
+  // the handler must return, and the read runs again on a worker.
   bool Accepts() {
     refused_ = refused_ || may_block_ == MayBlock::kNo;
     return !refused_;
@@ -72,9 +72,9 @@ class DeferredReply {
   // The bytes that may still be copied under stripe locks, by all commands that share this object
   // (see CopyBudget).
   size_t& copies_left() { return copies_left_; }
-  // Writes pending parts into `buffer`, the handlers' reply buffer, until it holds `enough` bytes.
-  // While pending() is true, the caller may empty the buffer and call again. Returns false if a
-  // Write returned false; the read must then run again.
+  // Writes pending parts into `buffer`, the handlers' reply buffer, until the buffer holds `enough`
+  // bytes. While pending() is true, the caller may empty the buffer and call again. Returns false
+  // if a Write returned false; the read must then run again.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
 
  private:
@@ -92,18 +92,19 @@ class DeferredReply {
   size_t copies_left_;
   std::vector<Part> parts_;  // In order of their offsets.
   size_t next_ = 0;          // Index of the next part to write.
-  // Parts removed by TakeBack. Freed later, because their cursors must not be destroyed while a
-  // stripe is held.
+  // Parts removed by TakeBack. They are freed later, because their cursors must not be destroyed
+  // while a stripe lock is held.
   std::vector<Part> dropped_;
   bool begun_ = false;
-  std::string tail_;  // The replies after the first part, set aside by the first Run.
+  // The output that follows the first deferred part. The first Run moves it here from the buffer.
+  std::string tail_;
   size_t tail_used_ = 0;
 };
 
 // --- replies with values that may be large ---
 
-// Limits the bytes that are copied under locks, by one command or by all that share a
-// DeferredReply.
+// Limits how many bytes are copied while stripe locks are held. The limit applies to one command,
+// or jointly to all commands that share a DeferredReply.
 class CopyBudget {
  public:
   explicit CopyBudget(Context& ctx)
@@ -111,7 +112,8 @@ class CopyBudget {
   CopyBudget(const CopyBudget&) = delete;
   CopyBudget& operator=(const CopyBudget&) = delete;
 
-  // Returns false if the bytes should be copied after the locks are released.
+  // Returns true if `bytes` may be copied now, and false if the copy should be deferred until the
+  // locks are released.
   bool Take(size_t bytes) {
     if (bytes > left_) return bytes <= kNotWorthCursor;
     left_ -= bytes;
@@ -123,12 +125,13 @@ class CopyBudget {
   size_t& left_;
 };
 
-// Keeps the bytes of a string available after its lock is released.
+// Keeps a string value's bytes available after the key's stripe lock is released.
 class HeldString {
  public:
-  // `bytes` is the value of `object`, which may be null if `bytes` is empty.
+  // `bytes` must be the value of `object`. If `bytes` is empty, `object` may be null.
   HeldString(keyspace::Keyspace& keyspace, const keyspace::Object* object, std::string_view bytes);
-  // Returns the bytes, which stay valid as long as this object. The caller must hold no stripe.
+  // Returns the bytes, which stay valid for this object's lifetime. The caller must hold no stripe
+  // lock.
   std::string_view Bytes();
 
  private:
@@ -136,8 +139,8 @@ class HeldString {
   std::unique_ptr<keyspace::StringCursor> cursor_;
 };
 
-// Each of these replies with one bulk string, deferring it if it is large. On false the handler
-// must return, and the read runs again on a worker.
+// Each of these functions replies with one bulk string, and defers it if it is large. If one
+// returns false, the handler must return, and the read runs again on a worker.
 [[nodiscard]] bool ReplyString(Context& ctx, const keyspace::Object& object, CopyBudget& budget);
 [[nodiscard]] bool ReplySubstring(Context& ctx, const keyspace::Object& object, size_t offset,
                                   size_t size, CopyBudget& budget);

@@ -37,8 +37,8 @@ bool ExpireConditions::Allow(int64_t old_ms, int64_t new_ms) const {
 
 void ReplyExpiry(Context& ctx, int64_t at_ms, ExpireUnit unit) {
   if (at_ms == keyspace::kNoExpiry) return ctx.reply.Integer(-1);
-  // display_ms() can be ahead of the log's clock, by which the key is still alive, so clamp the TTL
-  // at 0.
+  // Clamp the TTL at 0: display_ms() can be past the expiry time while the key is still alive by
+  // the replicated clock.
   const int64_t ms = unit.relative ? std::max<int64_t>(at_ms - ctx.display_ms(), 0)
                                    : ctx.db.access().ToUnixMs(at_ms);
   ctx.reply.Integer(unit.seconds ? ms / 1000 + (ms % 1000 >= 500) : ms);

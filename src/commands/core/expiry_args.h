@@ -15,10 +15,10 @@ namespace kiwi::commands {
 // nodes.
 inline constexpr size_t kExpiredFieldsMax = 256;
 
-// Internal write that deletes those of its keys that have expired at its log position. Without
-// keys, it only advances the replicated clock.
+// Internal write that deletes the given keys if they have expired by the time of its log entry.
+// Without keys, it only advances the replicated clock.
 inline constexpr std::string_view kExpireCommand = "_expire";
-// Internal write that deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
+// Internal write that deletes up to kExpiredFieldsMax expired fields from the given hashes.
 inline constexpr std::string_view kExpireFieldsCommand = "_expire_fields";
 // Internal write `_evict log-index key...`. Deletes each key that has not changed since that log
 // index.
@@ -27,8 +27,8 @@ inline constexpr std::string_view kEvictCommand = "_evict";
 // The parsed expiry option of a command such as SET or GETEX: EX, PX, EXAT, PXAT, or else KEEPTTL
 // or PERSIST.
 struct ExpiryOption {
-  // Consumes one of the options or `keyword`, which is "keepttl" or "persist". An option may be
-  // repeated, but two different ones are a syntax error.
+  // Consumes EX, PX, EXAT or PXAT with its time, or else `keyword`, which is "keepttl" or
+  // "persist". An option may be repeated, but two different options are a syntax error.
   bool Eat(ArgParser& parser, std::string_view keyword);
 
   std::optional<ExpireUnit> unit;  // Set if and only if `time` is set.
@@ -39,8 +39,8 @@ struct ExpiryOption {
 // The options NX, XX, GT and LT.
 class ExpireConditions {
  public:
-  // Parses `options`, adding to those of earlier calls. Returns the text of an error, or an empty
-  // string.
+  // Adds the conditions in `options` to any that were parsed before. Returns an error message, or
+  // an empty string on success.
   [[nodiscard]] std::string Parse(Args options);
   // Returns true if the conditions allow changing an expiry from `old_ms` to `new_ms`. `old_ms` may
   // be kNoExpiry, which counts as later than every time.

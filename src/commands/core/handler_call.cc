@@ -19,10 +19,10 @@ constexpr bool kChecksKeys = false;
 constexpr bool kChecksKeys = true;
 #endif
 
-// Returns the only keys that the handler may touch (those that ACL checks), or nullopt if it may
-// touch others too. Scripts and internal commands are exempt because the handlers that they call
-// are checked. MIGRATE is exempt because its thread may apply other entries while it waits for the
-// log.
+// Returns the keys that the handler may touch, which are the ones that ACL checks, or nullopt if
+// the handler is exempt from this restriction. Scripts and internal commands are exempt because the
+// handlers that they call are checked. MIGRATE is exempt because its thread may apply other entries
+// while it waits for the log.
 [[maybe_unused]] keyspace::DeclaredKeys::Keys CheckedKeys(const Command& command, Args args) {
   std::vector<KeyUse> uses;
   FindKeyUses(command, args, &uses);
@@ -37,8 +37,8 @@ constexpr bool kChecksKeys = true;
   return keys;
 }
 
-// Returns function(context). Debug builds assert that it touches only the keys that CheckedKeys
-// returns.
+// Calls function(context) and returns the result. Debug builds assert that `function` touches only
+// the keys listed by CheckedKeys.
 template <typename Function>
 auto WithCheckedKeys(const Command& command, Context& context, Function function) {
   if constexpr (kChecksKeys) {
@@ -71,14 +71,14 @@ bool MayUseSlots(const keyspace::Keyspace& keyspace, const Command& command, Arg
   return ChangesAllSlots(command) ? !slots.handing_over() : ServesKeys(keyspace, command, args);
 }
 
-// Returns the listener of a running slot migration if it must be told about this write, or else
-// null.
+// Returns the listener that must report this write to a running slot migration, or null if there is
+// none.
 keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Command& command,
                                        const HandlerCall& call) {
   keyspace::SlotWatch::Listener* const watch = keyspace.slot_watch().listener();
   if (watch == nullptr || call.access.log_index == 0 || !command.Is(kWrite)) return nullptr;
-  // The listener may be destroyed while no stripe is held, so a call that locks none must not use
-  // it.
+  // Only a stripe lock keeps the listener from being destroyed, so a call that locks no stripe must
+  // not use the listener.
   return CommandTable::Stripes(command, call.args).empty() ? nullptr : watch;
 }
 
@@ -108,8 +108,8 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
   keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
-  // Replaying SPOP or field expiry on the target of a slot migration could give another result, so
-  // record the effects.
+  // During a slot migration, record the effects of set commands and internal writes. Replaying SPOP
+  // or a field expiry on the target shard could give a different result.
   const bool notes_effects =
       watch != nullptr && (command.spec->group == Group::kSet || command.Is(kInternal));
   std::vector<std::vector<std::string>> effects;

@@ -1,4 +1,5 @@
-// The only place that calls handlers. The applier, the batch runner and scripts all go through it.
+// The only place that calls command handlers. The applier, the batch runner and scripts all go
+// through it.
 #pragma once
 
 #include <cstdint>
@@ -9,17 +10,20 @@
 
 namespace kiwi::commands {
 
-// Returns true if the database exists. A log entry may name one that no longer does.
+// Returns true if database `index` exists. A log entry may refer to a database that has since been
+// dropped.
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 
 // The inputs of one call of a handler. Fields without a comment mean the same as in Context.
 struct HandlerCall {
   Args args;
   int64_t db = 0;
-  const keyspace::AccessContext& access;  // From the log entry, if the command is applied.
+  // Comes from the log entry when the applier makes the call.
+  const keyspace::AccessContext& access;
   uint64_t seed = 0;
-  uint64_t client_id = 0;          // The local client that caused the changes, or 0.
-  SessionView* session = nullptr;  // Null for a command from the log, which may change keys.
+  uint64_t client_id = 0;  // The local client that caused the changes, or 0.
+  // Null when the command is applied from the log. Only such a call may change keys.
+  SessionView* session = nullptr;
   ServerView* server = nullptr;
   DeferredReply* deferred = nullptr;
   ScriptRun* script = nullptr;
@@ -27,14 +31,14 @@ struct HandlerCall {
 };
 
 // Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses
-// a slot that this shard does not serve. The caller holds the command's stripes, exclusively if it
-// writes.
+// a slot that this shard does not serve. The caller must hold the locks of the command's stripes,
+// in exclusive mode for a write.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  resp::ReplyWriter& reply);
 
-// Calls the command's NoOp::answer, which must not be null. Returns true if that has replied, so
-// that the write need not be logged. The caller holds the command's stripes, at least in shared
-// mode.
+// Tries to answer a write that would change nothing, by calling the command's NoOp::answer (which
+// must not be null). Returns true if a reply was written, in which case the write need not be
+// logged. The caller must hold the locks of the command's stripes, in shared or exclusive mode.
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 resp::ReplyWriter& reply);
 

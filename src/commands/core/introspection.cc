@@ -16,7 +16,8 @@
 namespace kiwi::commands {
 namespace {
 
-// The name of a value decides its type. All other names are strings.
+// Maps each argument type to the argument names that have it. An argument that is not listed has
+// the type "string".
 constexpr std::pair<std::string_view, std::string_view> kNamesByType[] = {
     {"key", "destination key key1 key2 newkey receipt-key source"},
     {"integer",
@@ -56,7 +57,7 @@ ArgumentDoc Combined(std::string_view type, std::vector<ArgumentDoc> parts) {
   return {.name = name, .type = type, .parts = std::move(parts)};
 }
 
-// Parses the syntax of a row, which must be well formed.
+// Parses a command's syntax string (CommandDocs::syntax), which must be well formed.
 class SyntaxParser {
  public:
   explicit SyntaxParser(std::string_view syntax) : rest_(syntax) {}
@@ -196,7 +197,8 @@ void ReplyPair(ReplyWriter& reply, std::string_view name, std::string_view value
   reply.Bulk(value);
 }
 
-// Numbers the key arguments of a command. The last key specification covers all further keys.
+// Assigns each key argument of a command the index of its key specification. If there are more keys
+// than specifications, the extra keys get the last index.
 class KeySpecIndex {
  public:
   explicit KeySpecIndex(const CommandSpec& spec)
@@ -371,7 +373,8 @@ void CommandList(Context& ctx) {
 
 // --- GETKEYS ---
 
-// Finds the keys of the call that starts at argument 2. Returns false after writing an error.
+// Finds the keys of the command given in args[2] and the following arguments. Returns false after
+// replying with an error.
 bool FindKeys(Context& ctx, const Command** command, std::vector<int>* positions) {
   const Args args = ctx.args.subspan(2);
   *command = CommandTable::Get().Find(args);

@@ -8,7 +8,7 @@
 
 namespace kiwi::commands {
 
-// Describes one argument as COMMAND DOCS does. The texts are constants.
+// Describes one argument for COMMAND DOCS. The string views point to constants.
 struct ArgumentDoc {
   std::string_view name;
   std::string_view type;   // "key", "integer", "pure-token", "oneof", "block" and so on.
@@ -22,8 +22,8 @@ struct ArgumentDoc {
 // Parses a CommandDocs::syntax, which must outlive the result.
 std::vector<ArgumentDoc> ParseSyntax(std::string_view syntax);
 
-// Returns false for the commands that only the server proposes, and for those that rename-command
-// hides.
+// Returns false for internal commands, which only the server may propose, and for commands hidden
+// by rename-command.
 bool IsPublic(const Command& command);
 
 }  // namespace kiwi::commands

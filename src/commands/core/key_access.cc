@@ -3,7 +3,8 @@
 namespace kiwi::commands {
 namespace {
 
-// Returns the flags of the specification that covers `position`, or else those of the last one.
+// Returns the flags of the key specification that covers argument `position`. Falls back to the
+// last specification if none does.
 uint16_t KeyFlagsAt(std::span<const KeySpec> specs, int position, int argc) {
   for (const KeySpec& key_spec : specs) {
     if (key_spec.unknown || !key_spec.keyword.empty()) continue;

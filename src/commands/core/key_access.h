@@ -1,4 +1,4 @@
-// Finds the keys of a call and how it uses each, for ACL and COMMAND GETKEYSANDFLAGS.
+// Finds the keys of a call and the kind of access to each key, for ACL and COMMAND GETKEYSANDFLAGS.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +17,8 @@ struct KeyUse {
 // malformed.
 bool FindKeyUses(const Command& command, Args args, std::vector<KeyUse>* uses);
 
-// Returns the name of an option that reads keys beyond those in the arguments, such as SORT's "BY".
-// Returns an empty string if the call has none.
+// If the call has an option that reads keys not named in its arguments, such as SORT's "BY",
+// returns the option's name. Otherwise returns an empty string.
 inline std::string_view OptionThatReadsAnyKey(const Command& command, Args args) {
   const auto find = command.spec->unnamed_keys_option;
   return find == nullptr ? std::string_view() : find(args);

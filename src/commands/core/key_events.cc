@@ -43,8 +43,8 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
 }  // namespace
 
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes) {
-  // One command can change a key several times, by converting or replacing its value. Merge those
-  // into one entry.
+  // One command can change a key several times, by converting or replacing its value. Merge such
+  // changes into one ChangedKey.
   if (changes->empty() || changes->back().db != change.db || changes->back().key != change.key) {
     changes->push_back({.db = change.db,
                         .key = std::string(change.key),

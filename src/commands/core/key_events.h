@@ -1,8 +1,8 @@
-// Turns the changes of a write into the events of notify-keyspace-events.
+// Derives keyspace notifications (notify-keyspace-events) from the changes that a write has made.
 //
-// CommandSpec::events names the event that every call of a command raises. The handler reports the
-// events that depend on its arguments. "new", "overwritten", "type_changed", "del" and "expired"
-// follow from the state of the key.
+// Events have three sources. CommandSpec::events names the event that every call of a command
+// raises. The handler reports any events that depend on the arguments. The events "new",
+// "overwritten", "type_changed", "del" and "expired" are derived from the state of the key.
 #pragma once
 
 #include <optional>
@@ -27,7 +27,7 @@ struct ChangedKey {
   bool exists = false;
   std::vector<KeyEvent> reported = {};
   std::optional<keyspace::Type> old_type = {};  // Absent if the key did not exist.
-  keyspace::Type type = {};                     // Set if it exists.
+  keyspace::Type type = {};                     // Valid only if the key exists after the change.
 };
 
 // Reports events for the next key that the handler changes. They are raised after the event in
@@ -36,9 +36,9 @@ inline void ReportEvents(const Context& ctx, KeyEvent first, KeyEvent second = {
   if (const keyspace::Cause* cause = ctx.db.access().cause) cause->reported = {first, second};
 }
 
-// Reports the hash fields that the handler changes, for notifications that name fields
-// (kSubkeyChannels). Takes every `step`-th element of `fields`, whose bytes must be arguments of
-// the call.
+// Reports which hash fields the handler changes, for field-level notifications (kSubkeyChannels).
+// Uses every `step`-th element of `fields`. The views in `fields` must point into the call's
+// arguments.
 inline void ReportFields(const Context& ctx, Args fields, size_t step = 1) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   const int64_t wanted = ctx.keyspace.options().notify_keyspace_events;

@@ -1,5 +1,5 @@
-// Finds the command inside `ONCE receipt-key seconds command [arg ...]`. Rules that depend on a
-// command, such as its keys, permissions and memory, use this to look through ONCE.
+// Finds the command inside `ONCE receipt-key seconds command [arg ...]`. Code that checks a call's
+// keys, permissions or memory use needs this to see the wrapped command.
 #pragma once
 
 #include <cstddef>
@@ -24,7 +24,8 @@ struct InnerCall {
 // itself do not qualify.
 std::optional<InnerCall> FindWrappable(Args args);
 
-// Returns the inner call if `command` is ONCE and can wrap it. `args` may have any length.
+// Returns the inner call if `command` is ONCE and that call may be wrapped. Safe to use before the
+// arity has been checked.
 inline std::optional<InnerCall> FindInnerCall(const Command& command, Args args) {
   if (!command.Is(Special::kOnce) || args.size() <= kOnceArgs) return std::nullopt;
   return FindWrappable(args.subspan(kOnceArgs));
@@ -34,8 +35,8 @@ inline std::optional<InnerCall> FindInnerCall(const Command& command, Args args)
 // command's.
 uint64_t FeatureLevelOf(const Command& command, Args args);
 
-// Returns the error for a call of ONCE that cannot run, or an empty string. The arity must have
-// been checked.
+// Returns the error message for an invalid ONCE call, or an empty string if the call is valid. The
+// caller must have checked the arity.
 std::string OnceError(Args args);
 
 }  // namespace kiwi::commands

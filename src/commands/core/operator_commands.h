@@ -14,8 +14,9 @@
 
 namespace kiwi::commands {
 
-// Flags of operator commands that may block, and therefore run on workers. They are refused while
-// the node loads its data, but allowed while that data is stale, as on a removed node.
+// Flags for operator commands that may block, and therefore run on worker threads. These commands
+// are refused while the node is loading its data, but allowed while the data is stale, as it is on
+// a removed node.
 inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 // Flags of operator commands that answer from memory without waiting.
 inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
@@ -64,8 +65,8 @@ class MapEntry {
   bool is_number_ = false;
 };
 
-// Writes a map that starts with `entries`. The caller must then write `further` more name-value
-// pairs.
+// Writes a map header followed by `entries`. The header counts `further` additional name-value
+// pairs, which the caller must write next.
 inline void ReplyMap(resp::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);

@@ -1,4 +1,5 @@
-// Interfaces to src/clients/pubsub, for the lower layers that may not include it.
+// Abstract interfaces to src/clients/pubsub. Lower layers use these because they are not allowed to
+// include that folder.
 #pragma once
 
 #include <cstddef>
@@ -23,8 +24,9 @@ class SubscriptionsView {
   virtual void Unsubscribe(SubscriptionKind kind, std::string_view name) = 0;
   virtual std::vector<std::string> Names(SubscriptionKind kind) const = 0;
   virtual size_t Count(SubscriptionKind kind) const = 0;
-  // Writes the pending messages. Call it before a reply after which the client expects no more
-  // messages. Do not call it inside a transaction, where messages follow the reply of EXEC.
+  // Writes the pending pub/sub messages to `reply`. Call this before any reply that tells the
+  // client to expect no more messages. Do not call it inside a transaction, where messages must
+  // follow the EXEC reply.
   virtual void WriteArrived(resp::ReplyWriter& reply) = 0;
   // Starts sending the client all commands that this node executes (MONITOR). Returns false if the
   // client is already a monitor.
@@ -36,26 +38,26 @@ class SubscriptionsView {
   }
 };
 
-// The cluster's publish/subscribe channels. Without cluster-enabled, subscriber counts cover all
-// nodes and may be a few milliseconds old. With it, they cover only this node, as in Redis Cluster.
-// Thread-safe.
+// The cluster's publish/subscribe channels. If cluster-enabled is off, subscriber counts cover all
+// nodes and may be a few milliseconds old. If it is on, the counts cover only this node, as in
+// Redis Cluster. Thread-safe.
 class PubsubView {
  public:
   virtual ~PubsubView() = default;
 
-  // Sends a message to the subscribers on all nodes, and returns their number. `kind` is kChannel,
-  // which also reaches patterns, or kShardChannel.
+  // Sends a message to the subscribers on all nodes, and returns the number of receivers. `kind` is
+  // either kChannel, which also reaches pattern subscribers, or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
-  // Returns a marker that stands for all messages that this node has published so far, or 0 if it
-  // has no peers. A message that is published through the log can carry the marker, and every node
-  // then delivers it after those messages.
+  // Returns an ordering marker for the messages that this node has published so far, or 0 if the
+  // node has no peers. When a message published through the log carries this marker, every node
+  // delivers the earlier messages first.
   virtual uint64_t Barrier() = 0;
   // Returns the number that Publish would return, and sends nothing.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
   virtual bool AnySubscribers() const = 0;
-  // Returns the names that have a subscriber and match the glob pattern. An empty pattern matches
-  // all.
+  // Returns the subscribed channel or pattern names that match the glob `pattern`. An empty
+  // `pattern` matches every name.
   virtual std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const = 0;
   virtual uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const = 0;
 };
@@ -68,16 +70,16 @@ class PubsubView {
 inline constexpr std::string_view kLoggedPublish = "_publish";
 inline constexpr std::string_view kLoggedShardChannel = "shard";
 
-// Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. It tells them apart by their rows:
-// only SPUBLISH declares its channel as a key.
+// Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. The two commands differ in their
+// specs: only SPUBLISH declares its channel as a key.
 inline SubscriptionKind PublishedKind(const Command& command) {
   return command.spec->keys.first != 0 ? SubscriptionKind::kShardChannel
                                        : SubscriptionKind::kChannel;
 }
 
-// Returns the kLoggedPublish command for a PUBLISH or SPUBLISH. The views point into the
-// parameters. `receivers` is the client's reply and `barrier` the result of PubsubView::Barrier,
-// both in decimal.
+// Builds the kLoggedPublish command for a PUBLISH or SPUBLISH call. `receivers` is the count to
+// reply to the client, and `barrier` is the result of PubsubView::Barrier, both in decimal. The
+// returned views point into the parameters.
 inline std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
                                                        std::string_view receivers,
                                                        std::string_view barrier) {

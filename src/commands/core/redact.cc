@@ -10,8 +10,8 @@ namespace {
 
 constexpr std::string_view kRedacted = "(redacted)";
 
-// Returns true for a secret option, and also for an unknown name, which may be a misspelled secret
-// option.
+// Returns true if `name` is a secret configuration option. Also returns true for an unknown name,
+// which may be a misspelled secret option.
 bool IsSecretOption(std::string_view name) {
   const std::optional<size_t> option = config::FindOption(name);
   return !option || config::Options()[*option].Has(config::kSecret);
@@ -37,8 +37,8 @@ void AclUser(std::span<std::string_view> args) {
   for (size_t i = 2; i < args.size(); ++i) args[i] = kRedacted;
 }
 
-// Looks for AUTH at every position, because a call that omits the protocol version or the user
-// still holds a password.
+// Redacts HELLO. Looks for AUTH at every position, because a malformed call that omits the protocol
+// version or the user name still contains a password.
 void Hello(std::span<std::string_view> args) {
   for (ArgParser parser(args, 1); !parser.done();) {
     if (parser.Eat("auth")) {

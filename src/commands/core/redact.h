@@ -12,7 +12,8 @@ namespace kiwi::commands {
 // Returns the arguments with passwords replaced by "(redacted)".
 std::vector<std::string_view> RedactedArgs(const Command& command, Args args);
 
-// For CommandSpec::redact. Unlike the handlers, these also look for passwords in malformed calls.
+// Implementations of CommandSpec::redact. They find passwords even in malformed calls, which the
+// command handlers would reject.
 namespace redact {
 void Auth(std::span<std::string_view> args);
 void AclUser(std::span<std::string_view> args);

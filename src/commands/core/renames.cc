@@ -13,12 +13,13 @@
 namespace kiwi::commands {
 namespace {
 
-// Maps each name that a rename affects to the command's original name, or to "" if the name is no
-// longer valid.
+// Maps a name that clients may send to the command's original name, or to "" if the name is no
+// longer valid. Holds only the names affected by renames.
 using NameMap = std::map<std::string, std::string>;
 
 std::string& LocalRenames() {
-  static std::string& encoded = *new std::string;  // Threads may read it after main has returned.
+  // Never freed, because other threads may still read it after main has returned.
+  static std::string& encoded = *new std::string;
   return encoded;
 }
 

@@ -33,14 +33,14 @@ class Renames {
   bool empty() const { return encoded_.empty(); }
   std::string_view encoded() const { return encoded_; }
 
-  // Maps `name`, as a client sends it in any letter case, to the command's original name. Returns
-  // `name` itself if no rename affects it, and nullopt if the name was replaced by another or
+  // Maps `name`, as sent by a client in any letter case, to the command's original name. Returns
+  // `name` itself if no rename affects it, and nullopt if that command has been renamed or
   // disabled.
   std::optional<std::string_view> Resolve(std::string_view name) const;
 
-  // Works like CommandTable::Find, and puts the original name into `args` if it finds a command.
-  // Also translates the command inside ONCE, whose name becomes empty if rename-command has
-  // replaced it.
+  // Looks up a command like CommandTable::Find, but honors the renames. On success, replaces
+  // args[0] with the original name. The name of a command inside ONCE is translated too, or set to
+  // "" if rename-command has made it invalid.
   const Command* Translate(std::span<std::string_view> args) const;
 
  private:

@@ -21,13 +21,13 @@ class KeyPattern {
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // slow() and too_complex() say whether matching has been expensive since the last Forget(). Once
-  // slow() is true, further matching must wait until the stripes are released. Once too_complex()
-  // is true, the scan must end.
+  // slow() and too_complex() report how expensive matching has been since the last Forget(). Once
+  // slow() is true, the caller must release the stripe locks before matching any more. Once
+  // too_complex() is true, the caller must end the scan.
   bool slow() const { return excess_ > kSlowExcess; }
   bool too_complex() const { return excess_ > kTooComplexExcess; }
   void Forget() { excess_ = 0; }
-  bool literal() const { return kind_ == Kind::kLiteral; }  // Matches only itself.
+  bool literal() const { return kind_ == Kind::kLiteral; }  // True if the pattern has no wildcards.
 
  private:
   enum class Kind : uint8_t { kAll, kNothing, kLiteral, kGlob };
@@ -41,7 +41,7 @@ class KeyPattern {
   mutable size_t excess_ = 0;
 };
 
-// The parsed options of a scan. They own their strings, so a deferred reply may keep a copy.
+// The parsed options of a scan. The struct owns its strings, so a deferred reply can keep a copy.
 struct ScanOptions {
   uint64_t cursor = 0;
   size_t count = 10;
@@ -53,11 +53,12 @@ struct ScanOptions {
 
 enum class Scanned : uint8_t { kKeys, kHash, kSet, kZset };
 
-// Both return false after replying with an error. The options start at args[first].
+// Both functions return false after replying with an error. ParseScanOptions starts at args[first].
 bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor);
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options);
 
-// Builds the reply of a scan whose cursor and length are known only after its elements.
+// Builds a scan's reply. The cursor and the element count come first in the reply, but are known
+// only after all elements have been added.
 class ScanReply {
  public:
   explicit ScanReply(resp::ReplyWriter& reply) : reply_(reply), begin_(reply.buffer().size()) {}

@@ -1,5 +1,5 @@
-// Gives handlers access to the server. The classes are only declared here: a feature's commands
-// live in its own folder, and include what they use.
+// Gives command handlers access to the parts of the server. Their classes are only forward-declared
+// here: each feature keeps its commands in its own folder, and includes the headers that it needs.
 #pragma once
 
 #include <functional>
@@ -65,29 +65,29 @@ namespace kiwi::commands {
 
 class PubsubView;
 
-// The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER.
-// Implementations are thread-safe.
+// Access to the replicated data for commands that declare no keys, such as DEBUG DIGEST and ACL
+// SETUSER. Implementations are thread-safe.
 class KeyspaceView {
  public:
   virtual ~KeyspaceView() = default;
-  // Runs `read` on database `db` under shared locks of `stripes`. It takes no locks if the calling
-  // thread already holds stripes, as it does in a transaction.
+  // Runs `read` on database `db` with `stripes` locked in shared mode. Takes no locks if the
+  // calling thread already holds stripe locks, as it does in a transaction.
   virtual void Read(int db, keyspace::StripeSet stripes, FunctionRef<void(keyspace::Db&)> read) = 0;
   // Executes a write on database `db`, blocks until it is durable, and returns its RESP2 reply.
   // Inside a transaction it does nothing and returns an empty string.
   virtual std::string Write(int db, std::span<const std::string_view> args) = 0;
   // Blocks until this node has applied every write that any node acknowledged before the call.
-  // Returns kBusy if no leader confirms that in time.
+  // Returns kBusy if no leader confirms the commit index in time.
   virtual Status CatchUp() = 0;
   // Returns the index of the last log entry that is visible to reads.
   virtual uint64_t AppliedIndex() = 0;
 };
 
-// A change of the users, functions or settings of a sharded cluster (commands/shared_state.h).
+// A change to the ACL users, functions or settings of a sharded cluster (commands/shared_state.h).
 struct SharedChange {
   std::vector<std::string> args;  // A write that IsSharedChange accepts.
-  // The calling user. The write takes effect only if the first shard's record of that user has
-  // `user_digest`.
+  // The calling ACL user. The write takes effect only if the user's record on the first shard
+  // matches `user_digest`.
   std::string user;
   uint64_t user_digest = 0;
 
@@ -95,8 +95,9 @@ struct SharedChange {
 };
 
 struct SharedOutcome {
-  // The write's RESP2 reply. Empty if the first shard's record of the user differs from
-  // `user_digest`; this node has then caught up with that record.
+  // The write's RESP2 reply. Empty if the write was skipped because the ACL user's record on the
+  // first shard does not match SharedChange::user_digest. In that case this node has since received
+  // the current record.
   std::string reply;
   // The error for the client if the change is stored but has not reached all shards. Otherwise
   // empty.
@@ -111,7 +112,7 @@ class SharedView {
   // Returns true if this node is part of a shard.
   virtual bool active() const = 0;
   // Sends a change to the first shard, and waits up to a few seconds until all shards and this node
-  // have applied it. The caller must hold no stripe, and must not run on a net loop.
+  // have applied it. The caller must not hold any stripe lock, and must not run on a net loop.
   virtual SharedOutcome Change(const SharedChange& change) = 0;
 };
 
@@ -138,7 +139,7 @@ struct ServerView {
   const metrics::History* history = nullptr;
   monitoring::Services* monitoring = nullptr;
 
-  // Interfaces for the lower layers, which may not include the implementations.
+  // Abstract interfaces, because lower layers are not allowed to include the implementations.
   KeyspaceView* keyspace = nullptr;
   PubsubView* pubsub = nullptr;
   SharedView* shared = nullptr;  // Null if `sharding` is null.

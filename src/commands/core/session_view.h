@@ -1,5 +1,5 @@
-// A connection as commands see it. The session implements it; a handler uses it only during its
-// call and on the thread that executes it.
+// The view of a client connection that command handlers get. The session implements this interface.
+// A handler may use it only during its own call, and only on the calling thread.
 #pragma once
 
 #include <cstdint>
@@ -36,7 +36,8 @@ class SessionView {
   virtual bool uses_tls() const { return false; }
 
   virtual int db() const = 0;
-  // Takes effect with the next command. The caller has checked `index`.
+  // Selects database `index`, starting with the next command. The caller must have validated
+  // `index`.
   virtual void SetDb(int index) = 0;
 
   virtual std::string_view name() const = 0;
@@ -45,23 +46,26 @@ class SessionView {
   virtual void SetLibraryVersion(std::string_view version) = 0;
 
   virtual int resp_version() const = 0;
-  // Takes effect with the current reply. The handler must also set the version of its ReplyWriter.
+  // Switches the RESP version, starting with the current reply. The handler must also set the
+  // version on its ReplyWriter.
   virtual void SetRespVersion(int version) = 0;
 
   virtual bool authenticated() const = 0;
-  virtual const acl::AclUser& user() const = 0;  // The default user before AUTH.
+  virtual const acl::AclUser& user() const = 0;  // Before AUTH, returns the default user.
   // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the
   // password was correct. Returns false if the login must fail.
   virtual bool ThrottleLogin(bool right) { return right; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
 
-  // Sets the mode for the following commands. kOff and kSkipNext also drop the current reply.
+  // Sets the CLIENT REPLY mode for the following commands. kOff and kSkipNext also drop the current
+  // reply.
   virtual void SetReplyMode(ReplyMode mode) = 0;
   virtual ClientPriority priority() const = 0;
   virtual void SetPriority(ClientPriority priority) = 0;
   virtual void SetNoEvict(bool on) = 0;
-  virtual void SetNoTouch(bool on) = 0;     // Reads other than TOUCH no longer count as accesses.
+  // If on, reads other than TOUCH do not update a key's LRU/LFU data.
+  virtual void SetNoTouch(bool on) = 0;
   virtual void NoteFollowsRedirects() = 0;  // Shown by CLIENT LIST; has no other effect.
 
   // Lets a follower answer this connection's reads instead of redirecting them (READONLY).
@@ -71,7 +75,8 @@ class SessionView {
   // Returns the log index of the connection's last write, or 0 if there was none.
   virtual uint64_t last_write() const = 0;
 
-  // The id that marks log lines about the connection's following requests. Empty if tracing is off.
+  // The trace id that tags log lines about this connection's subsequent requests. Empty if tracing
+  // is off.
   virtual std::string_view trace() const = 0;
   virtual void SetTrace(std::string_view id) = 0;
 
@@ -86,8 +91,8 @@ class SessionView {
   virtual replicas::ReplicaClient& replica() = 0;
 };
 
-// Returns session.Describe() with the current database, RESP version and priority. Describe() alone
-// may miss changes by the commands of the running batch.
+// Returns session.Describe(), updated with the current database, RESP version and priority.
+// Describe() alone may miss changes made by earlier commands of the same batch.
 inline ClientInfo DescribeSelf(const SessionView& session) {
   ClientInfo info = session.Describe();
   info.db = session.db();

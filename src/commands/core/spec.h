@@ -25,8 +25,9 @@ struct Family {
   std::span<const CommandSpec> specs;
 };
 
-// Tells the command table where its rows come from. Most families live in folders above this one,
-// so the program supplies them (server/tables.h). Call it before the first CommandTable::Get.
+// Registers the function that supplies the command table's rows. Most families are defined in
+// higher layers, so the program passes them in (server/tables.h). Call this before the first
+// CommandTable::Get.
 void SetFamilySource(std::vector<Family> (*all_families)());
 
 constexpr CommandSpec Spec(std::string_view name, Handler handler, int arity, uint32_t flags,
@@ -54,13 +55,15 @@ inline constexpr KeyArgs kTakesFromKey = OneKey(kKeyRW | kKeyAccess | kKeyDelete
 
 inline constexpr std::string_view kHelpSummary = "Lists the subcommands.";
 
-// Replies to HELP with the syntax and summary of each subcommand of the container in args[0].
+// Replies to HELP with the syntax and summary of each subcommand of args[0], a container command
+// such as CLIENT.
 void ReplySubcommands(Context& ctx);
 void ReplySubcommandsOf(std::string_view container, resp::ReplyWriter& reply);
 // Replies to HELP with `lines`, between a usage line and the entry for HELP itself, as Redis does.
 void ReplyHelp(resp::ReplyWriter& reply, std::string_view command,
                std::span<const std::string_view> lines);
-// The error for a subcommand with wrong arguments. `command` is the container's name in upper case.
+// Returns the error message for a subcommand with wrong arguments. `command` is the parent
+// command's name in upper case.
 std::string SubcommandError(Args args, std::string_view command);
 void ReplySubcommandError(Context& ctx, std::string_view command);
 

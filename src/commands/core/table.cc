@@ -16,7 +16,7 @@ namespace {
 
 std::vector<Family> (*g_all_families)() = nullptr;
 
-// The maximum number of bytes of a command name or its arguments that an error message quotes.
+// Error messages quote at most this many bytes of a command name or its arguments.
 constexpr size_t kShownBytes = 128;
 
 constexpr size_t kMaxNameBytes = 23;
@@ -95,7 +95,8 @@ bool KeyBounds(const KeyRange& keys, size_t argc, int* last) {
   return keys.first < count && *last < count && *last >= keys.first;
 }
 
-// Returns true if a kWritesIfStored call names a key to store into, besides its source key.
+// For a kWritesIfStored command, returns true if the call names a destination key in addition to
+// its source key.
 bool NamesTarget(const CommandSpec& spec, Args args) {
   std::vector<int> positions;
   spec.find_keys(args, &positions);
@@ -105,19 +106,21 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 
 }  // namespace
 
-// An open-addressing hash table of packed names. A subcommand's key also includes its container's
-// id.
+// An open-addressing hash table keyed by PackedName. The key of a subcommand also includes the id
+// of its parent command.
 struct CommandTable::Impl {
   std::vector<Command> commands;
   std::deque<CommandSpec> specs;  // Copies of the rows, with their defaults filled in.
-  // Copies of the commands that run with different flags than COMMAND shows. A kWritesIfStored
-  // command without a target runs as a read, and a kLogged command runs as a write.
+  // Copies of the commands whose flags at run time differ from those that COMMAND shows. A
+  // kWritesIfStored command without a destination key runs as a read, and a kLogged command runs as
+  // a write.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;
   std::vector<PackedName> names;  // Indexed by id.
   std::vector<uint16_t> parents;  // Indexed by id. kTopLevel if the command has no container.
-  // Ids or kEmpty. The size is a power of two, and at most a quarter of the slots are used.
+  // The hash table: each slot holds a command id or kEmpty. The size is a power of two, and at most
+  // a quarter of the slots are used.
   std::vector<uint16_t> slots;
   uint64_t mask = 0;
 
@@ -172,7 +175,8 @@ CommandTable::Impl::Impl() {
 const CommandSpec* CommandTable::Impl::Resolve(const CommandSpec& row, Group inherited) {
   CommandSpec& spec = specs.emplace_back(row);
   if (spec.group == Group::kInherited) spec.group = inherited;
-  // As in Redis, containers get no default category, except for those in Group::kRaft.
+  // As in Redis, a command with subcommands gets no default ACL category. Commands in Group::kRaft
+  // are the exception.
   if (spec.categories == 0 && (spec.subcommands.empty() || spec.group == Group::kRaft))
     spec.categories = CategoriesOf(spec.group);
   return &spec;
@@ -339,7 +343,8 @@ bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions) {
 }
 
 uint64_t GrowthOfArgs(Args args) {
-  constexpr uint64_t kOverhead = 96;  // Upper bound for one key, field or value.
+  // Upper bound on the bytes of overhead for one key, field or value.
+  constexpr uint64_t kOverhead = 96;
   uint64_t bytes = kOverhead;
   for (const std::string_view arg : args.subspan(1)) bytes += arg.size() + kOverhead;
   return Allocated(bytes);

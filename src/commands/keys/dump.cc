@@ -106,9 +106,9 @@ void MergeProducers(const keyspace::StreamProducers& from, Stream& to,
   });
 }
 
-// Adds the entries, groups, consumers and pending entries of `from` to `to`. After each part, calls
-// `added` with the part's memory; that callback may empty `to`. Returns false unless all entries of
-// `from` come after those of `to`.
+// Adds the entries, groups, consumers and pending entries of `from` to `to`. After adding each
+// part, calls `added` with the part's size in memory; the callback is allowed to empty `to`.
+// Returns false if an entry of `from` does not come after all entries of `to`.
 bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
   bool ordered = true;
   from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
@@ -120,7 +120,8 @@ bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)>
   return ordered;
 }
 
-// Only StoreString sets the key's expiry. For the other types, Store() sets it afterwards.
+// Stores a string together with its expiry. The functions for the other types ignore `at_ms`, and
+// Store() sets the expiry afterwards.
 void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
   StringSet(db, key, value.elements.front(), at_ms);
 }
@@ -196,7 +197,8 @@ void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
 }
 
-// The Split functions below start a new piece once the current one takes `bytes_max` of memory.
+// Splits a string into encoded pieces. Like the other Split functions, it starts a new piece once
+// the current one takes `bytes_max` bytes of memory.
 void SplitString(keyspace::StringCursor& whole, size_t bytes_max, PieceSink sink) {
   for (bool more = true; more;) {
     std::string bytes;
@@ -400,7 +402,7 @@ bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* 
   const int64_t bytes = bytes_max - bytes_left;
   if (ctx.script == nullptr) {
     Spend(ctx.budget, {.growth = std::max<int64_t>(bytes - allowance, 0)});
-  } else {  // A script can restore one payload many times, so it gets no allowance.
+  } else {  // A script can restore the same payload many times, so charge it the full cost.
     const auto elements =
         static_cast<int64_t>(value->elements.size() + value->fields.size() + value->scores.size());
     Spend(ctx.budget, {.work = elements * kElementWork + static_cast<int64_t>(body.size()) + bytes,
@@ -464,8 +466,8 @@ constexpr CommandSpec kDumpCommands[] = {
 
 void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  // A replica may not understand a payload of a newer RDB version, so send it the key's value
-  // re-encoded.
+  // If the payload has a newer RDB version, Redis replicas may not understand it. Send them the
+  // key's re-encoded value instead.
   if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
     return State(done, out);
   }

@@ -12,7 +12,7 @@
 
 namespace kiwi::commands {
 
-// Returns true if encoding the value would hold its stripe for too long.
+// Returns true if encoding the value would hold the stripe lock for too long.
 bool IsSlowToDump(const keyspace::Object& object);
 // Returns a function that encodes the value as it is now. The function needs no lock, and may be
 // called only once.
@@ -20,11 +20,11 @@ std::function<std::string()> HoldForDump(const keyspace::Db& db, const keyspace:
 
 // Receives an encoded piece of a value and an estimate of its memory. Returns false to stop.
 using PieceSink = FunctionRef<bool(std::string piece, size_t memory_bytes)>;
-// Encodes a value and passes it to a sink in one or more pieces. May be called only once. No stripe
-// may be held when it runs or is destroyed.
+// A function that encodes a value and passes it to the sink in one or more pieces. It may be called
+// only once, and must be called and destroyed without holding any stripe lock.
 using HeldPieces = std::function<void(PieceSink)>;
-// Works like HoldForDump, but encodes the value as a series of small pieces. ExtendValue joins them
-// again.
+// Works like HoldForDump, but encodes the value as a series of small pieces, which ExtendValue can
+// reassemble.
 HeldPieces HoldForDumpInPieces(const keyspace::Db& db, const keyspace::Object& object);
 
 // How recently or how often a key was used, for LRU and LFU eviction. Negative numbers mean
@@ -34,9 +34,9 @@ struct KeyUsage {
   int64_t frequency = -1;  // At most 255.
 };
 
-// Stores `value` under `key` in place of any old value, and may move from `value`. `at_ms` is the
-// expiry on the replicated clock, or kNoExpiry. If it has passed, the key is only deleted. The
-// caller holds the stripe exclusively.
+// Stores `value` under `key`, replacing any old value. May move from `value`. `at_ms` is the expiry
+// time on the replicated clock, or kNoExpiry; if that time has passed, the key is deleted instead.
+// The caller must hold the key's stripe lock in exclusive mode.
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
 // Works like RestoreValue, but appends to the key's value. Returns false if `value` has another

@@ -49,11 +49,11 @@ void Pexpiretime(Context& ctx) { ReplyTime(ctx, {.seconds = false, .relative = f
 
 void Persist(Context& ctx) { ctx.reply.Integer(ctx.db.ClearExpiry(ctx.args[1])); }
 
-// Implements kExpireCommand: deletes the keys that a read or the leader's expiry cycle found
-// expired. A key stays if it has been set again since then, or has not expired by the timestamp of
-// this entry. A key whose slot is moving to another shard also stays, so that only the receiving
-// shard raises its event. Without keys, the command only advances the replicated clock, which is
-// needed after the leader's wall clock has been adjusted.
+// Implements kExpireCommand: deletes keys that were found to be expired by a read or by the
+// leader's expiry cycle. A key is kept if it has since been set again, or has not yet expired at
+// this entry's timestamp. A key is also kept while its slot is moving to another shard, so that
+// only the receiving shard raises the "expired" event. Without keys, the command only advances the
+// replicated clock, which is needed after the leader's wall clock has been adjusted.
 void RemoveExpired(Context& ctx) {
   int64_t gone = 0;
   for (const std::string_view key : ctx.args.subspan(1)) {
@@ -62,13 +62,13 @@ void RemoveExpired(Context& ctx) {
   ctx.reply.Integer(gone);
 }
 
-// Deletes the keys, except those that have changed since the log index `since` or whose slot is no
-// longer served.
+// Deletes `keys`. Skips a key if it has changed since log index `since`, or if this shard no longer
+// serves its slot.
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  // Check all keys before deleting any. ChangedSince tracks keys in shared hash cells, so deleting
-  // one key can make another look changed.
+  // Check all keys before deleting any. ChangedSince tracks changes by hash bucket rather than by
+  // key, so deleting one key can make another look changed.
   std::vector<std::string_view> unchanged;
   keyspace::Prefetch prefetch(ctx.keyspace);
   for (const std::string_view key : keys) {
@@ -88,8 +88,8 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
 
 void Evict(Context& ctx) { DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2)); }
 
-// Implements _migrated: deletes a key that MIGRATE has sent, unless it has changed since the log
-// index args[2]. Fails if the key's slot has begun to move to another shard in the meantime.
+// Implements _migrated: deletes a key that MIGRATE has sent, unless the key has changed since the
+// log index in args[2]. Fails if the key's slot has begun to move to another shard in the meantime.
 void RemoveMigrated(Context& ctx) {
   if (!ctx.keyspace.slots().serves(KeySlot(ctx.args[1]))) return ctx.reply.Error(kSlotMovingError);
   DeleteUnchanged(ctx, ctx.args[2], ctx.args.subspan(1, 1));

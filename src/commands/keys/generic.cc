@@ -64,7 +64,8 @@ void Renamenx(Context& ctx) { RenameKey(ctx, true); }
 
 struct CopyOptions {
   bool replace = false;
-  std::vector<int> databases;  // The position of n in each "DB n". The last one wins.
+  // The argument index of n in each "DB n" option. The last option wins.
+  std::vector<int> databases;
 };
 
 CopyOptions ParseCopyOptions(ArgParser& parser) {
@@ -112,7 +113,7 @@ void FindCopyDatabases(Args args, std::vector<int>* positions) {
   for (const int at : ParseCopyOptions(parser).databases) positions->push_back(at);
 }
 
-// Cluster mode has only database 0.
+// Returns an error message if `text` names a database other than 0, the only one in cluster mode.
 std::string_view DatabaseInClusterMode(std::string_view text) {
   int64_t db = 0;
   return ParseInt64(text, &db) && db != 0 ? kDbOutOfRange : "";
@@ -150,7 +151,8 @@ constexpr KeySpec kCopyKeys[] = {
 
 // --- OBJECT ---
 
-// Finds the key without noting an access. Returns null after replying with null if it is missing.
+// Looks up the key in args[2] without updating its LRU/LFU data. If the key is missing, writes a
+// null reply and returns null.
 const Object* Find(Context& ctx) {
   const Object* object = ctx.db.FindNoTouch(ctx.args[2]);
   if (object == nullptr) ctx.reply.Null();

@@ -24,7 +24,7 @@
 namespace kiwi::commands {
 namespace {
 
-// MIGRATE resends a key that changes while it is being sent. This limits the number of attempts.
+// The maximum number of attempts to send a key. MIGRATE retries if the key changes in transit.
 constexpr int kTries = 16;
 
 struct Migration {
@@ -146,8 +146,8 @@ bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& targ
   return false;
 }
 
-// Deletes the local key unless it has changed since the log index `since`. Sets *changed if it
-// deleted nothing. Returns false after replying with an error.
+// Deletes the local key unless it has changed since the log index `since`. Sets *changed to true if
+// the key was not deleted. Returns false after replying with an error.
 bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
   const std::string_view args[] = {"_migrated", key, since};
   const std::string reply = ctx.server->keyspace->Write(ctx.db.index(), args);
@@ -167,12 +167,12 @@ void Migrate(Context& ctx) {
   for (int tries = 0; tries < kTries; ++tries) {
     const std::string since = std::to_string(ctx.server->keyspace->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
-    // Check the slot again: its move to another shard may have begun since the command was
-    // admitted.
+    // Check the slot again, because it may have started moving to another shard since the command
+    // was admitted.
     if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))
       return ctx.reply.Error(kSlotMovingError);
-    // Skip missing keys only on the first try. Later, a missing key was already sent, so the target
-    // must delete it too.
+    // Skip missing keys only on the first try. On a retry, a missing key is one that was deleted
+    // after it was sent, so the target must delete it too.
     if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });
     if (keys.empty()) return ctx.reply.Simple("NOKEY");
     if (target == nullptr) target = Connect(ctx, migration);

@@ -1,4 +1,4 @@
-// SCAN, KEYS and RANDOMKEY, and the parts that all scans share (core/scan_options.h).
+// SCAN, KEYS and RANDOMKEY, and the code shared by all scan commands (core/scan_options.h).
 #include <algorithm>
 #include <memory>
 #include <string>
@@ -153,8 +153,8 @@ bool IsOfType(const ScanOptions& options, const Object& object) {
   return !options.type || options.type == object.type();
 }
 
-// Runs a large SCAN as a series of small ones that release the locks in between. All steps judge
-// expiry by the time of the call.
+// Runs a large SCAN as a series of small steps, and releases the stripe locks between them. Every
+// step checks expiry against the time at which the call began.
 void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, ScanOptions options,
                  ReplyWriter& reply) {
   options.match.Forget();
@@ -191,8 +191,8 @@ void Scan(Context& ctx) {
   ScanKeys(ctx, options);
 }
 
-// Replies with the matching keys of the cursor's snapshot. Returns false if the read must run
-// again.
+// Replies with the keys in the cursor's snapshot that match `pattern`. Returns false if the command
+// must be run again.
 bool WriteKeys(KeyCursor& cursor, const KeyPattern& pattern, ReplyWriter& reply) {
   std::string& buffer = reply.buffer();
   const size_t begin = buffer.size();
@@ -255,8 +255,8 @@ bool WriteFirstKey(KeyCursor& cursor, ReplyWriter& reply) {
   return step != KeyCursor::Step::kOverflow;
 }
 
-// Replies with a random key. If the draw fails because nearly all keys have expired and await
-// removal, replies with the first live key instead.
+// Replies with a random key. Random sampling can fail if nearly all keys have expired but have not
+// been removed yet; the reply is then the first live key.
 void Randomkey(Context& ctx) {
   Random random(ctx.seed);
   const Object* object = ctx.db.DrawKey(random);

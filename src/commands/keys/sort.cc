@@ -1,5 +1,5 @@
-// SORT orders the elements of a list, set or sorted set, either by their own values or by those of
-// other keys. A pattern names the other key for each element.
+// SORT orders the elements of a list, set or sorted set, either by the elements themselves or by
+// the values of other keys. In the latter case, the BY pattern turns each element into a key name.
 #include <algorithm>
 #include <cmath>
 #include <cstdlib>
@@ -39,8 +39,8 @@ using resp::ReplyWriter;
 // --- the budget ---
 
 // Limits the cost of the BY and GET lookups of one SORT. Each pattern is looked up for each
-// element, so the cost can far exceed the size of the sorted key. A few short lookups per element
-// are free.
+// element, so the cost can far exceed the size of the collection being sorted. The budget is
+// extended to allow a few short lookups per element.
 class PatternMeter {
  public:
   PatternMeter(const Budget& budget, size_t elements) : budget_(budget) {
@@ -62,8 +62,8 @@ class PatternMeter {
 
 // --- patterns ---
 
-// A pattern of BY or GET. Replacing its star with an element gives the name of a key. "weight_*"
-// refers to the string at that key, and "user_*->name" to a field of the hash at that key.
+// A BY or GET pattern. Replacing the '*' with an element gives a key name. "weight_*" refers to the
+// string at that key, and "user_*->name" to a field of the hash at that key.
 class Pattern {
  public:
   explicit Pattern(std::string_view text) : text_(text), star_(text.find('*')) {
@@ -77,7 +77,7 @@ class Pattern {
   bool is_element() const { return text_ == "#"; }
   bool names_keys() const { return star_ != std::string_view::npos; }
   std::string_view field() const { return field_; }  // Empty unless the pattern has "->".
-  // Returns true if all keys that the pattern forms lie in the slot of `key`.
+  // Returns true if every key that the pattern can produce is in the same hash slot as `key`.
   bool SharesSlotWith(std::string_view key) const {
     const std::string_view fixed = text_.substr(0, text_.find_first_of("*?[\\"));
     const size_t open = fixed.find('{');
@@ -115,17 +115,17 @@ class Pattern {
 
 struct SortArgs {
   std::string error;
-  // "BY" or "GET": the first option for which ACL demands read access to all keys. Empty if there
-  // is none.
+  // The first option, "BY" or "GET", that reads keys not named in the arguments. ACL then requires
+  // read access to all keys. Empty if there is no such option.
   std::string_view unnamed_keys_option;
   bool descending = false;
   bool alphabetic = false;
   std::optional<Pattern> by;
-  bool unsorted = false;  // A BY pattern has no star, which turns sorting off.
+  bool unsorted = false;  // Set by a BY pattern without '*', which turns sorting off.
   std::vector<Pattern> gets;
   int64_t offset = 0;
   int64_t count = -1;
-  int target = 0;  // Position of the key to store the result in, or 0.
+  int target = 0;  // The argument index of the STORE key, or 0 if there is none.
 
   bool reads_unnamed() const {
     return (by && by->names_keys()) ||
@@ -198,7 +198,7 @@ bool HasElements(const Object& object) {
 struct Item {
   std::string element;
   double number = 0;
-  // The value that BY found, for ALPHA. Items without one sort first.
+  // With ALPHA, the value looked up by the BY pattern. Items without a value sort first.
   std::optional<std::string> text = {};
 };
 
@@ -213,8 +213,8 @@ class Sorter {
  public:
   Sorter(SortArgs args, const Object& object, bool for_script)
       : args_(std::move(args)), sorts_(!args_.unsorted) {
-    // A set's own order is not deterministic, so sort it anyway if the result is stored or goes to
-    // a script.
+    // The iteration order of a set is not deterministic. If the result is stored or returned to a
+    // script, sort the set even though the call has turned sorting off.
     if (!sorts_ && object.type() == Type::kSet && (args_.target != 0 || for_script)) {
       sorts_ = args_.alphabetic = true;
       args_.by.reset();
@@ -335,7 +335,7 @@ bool VisitValues(const Db& db, std::string_view element, std::span<Pattern> gets
   return true;
 }
 
-// Replaces the key by a list of the results.
+// Stores the sorted results as a list at `key`, replacing any old value.
 void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items,
                  std::vector<Pattern> gets, PatternMeter& meter) {
   std::vector<std::string> values;
@@ -357,7 +357,7 @@ void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items
   ctx.reply.Integer(static_cast<int64_t>(values.size()));
 }
 
-// Defers a sort that needs no other key until the locks are released.
+// Defers the sort until the stripe locks are released. The sort must not use any other key.
 void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
   if (!ctx.deferred->Accepts()) return;
   ElementCursor held = HoldElements(ctx.keyspace, object, sorter.source());

@@ -68,7 +68,7 @@ std::string FunctionExistsError(const StoredFunction& function) {
   return "ERR Function " + function.name + " already exists";
 }
 
-// A working copy of the libraries, so that a FUNCTION RESTORE that fails changes nothing.
+// A working copy of the function libraries, so that a failed FUNCTION RESTORE changes nothing.
 class LibrarySet {
  public:
   LibrarySet() = default;
@@ -121,12 +121,14 @@ class LibrarySet {
     libraries_.emplace(name, std::move(library));
   }
 
-  std::map<std::string_view, LibraryRef> libraries_;  // The keys point into the libraries.
-  std::set<std::string> functions_;                   // Names in lower case.
+  // The map keys point into the LibraryRef values.
+  std::map<std::string_view, LibraryRef> libraries_;
+  std::set<std::string> functions_;  // Names in lower case.
 };
 
-// Returns true if repeating a FUNCTION write must succeed. Cluster clients send each such write to
-// every shard. The shards share their libraries, so every call after the first is a repeat.
+// Returns true if a repeated FUNCTION write must succeed, which is the case in a sharded cluster.
+// Cluster clients send each such write to every shard, but all shards share the same libraries, so
+// every call after the first is a repeat.
 bool ToleratesRepeats(const Context& ctx) { return ctx.keyspace.slots().sharded(); }
 
 // Returns true if loading `text` needs REPLACE. `present` is the stored library of the same name,
@@ -166,8 +168,9 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
-// Lets a repeated FUNCTION DELETE succeed. If `removed` is set, records `name` among the recently
-// deleted libraries and returns true. Otherwise returns whether `name` is among them.
+// Remembers recently deleted libraries, so that a repeated FUNCTION DELETE can succeed. If
+// `removed` is true, records `name` and returns true. Otherwise returns whether `name` was deleted
+// recently.
 bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
   constexpr std::string_view kRecord = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
@@ -200,7 +203,8 @@ void FunctionFlush(Context& ctx) {
 
 void Dump(Context& ctx) { ctx.reply.Bulk(rdb::DumpFunctions(ctx.keyspace)); }
 
-// Loads the libraries in the body of a payload. Sets *error and returns false on failure.
+// Loads the libraries from the body of a FUNCTION RESTORE payload. On failure, sets *error and
+// returns false.
 bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>* libraries,
                    std::string* error) {
   Budget budget = BudgetWith(ctx, {.growth = static_cast<int64_t>(body.size())});
@@ -265,8 +269,8 @@ void Restore(Context& ctx) {
 
 // --- changes in a sharded cluster ---
 
-// Runs the FUNCTION write kChange. In a sharded cluster, submits it as kFunctionCommand instead, so
-// all shards get it.
+// Runs kChange, the handler of a FUNCTION write. In a sharded cluster, submits the write as
+// kFunctionCommand instead, so that it reaches all shards.
 template <Handler kChange>
 void ChangeLibraries(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);

@@ -16,15 +16,16 @@ namespace kiwi::commands {
 inline constexpr std::string_view kFunctionCommand = "_function";
 void ChangeFunctions(Context& ctx);
 
-// Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, their handlers
-// run on the client's node, with a session and on a thread that may block.
+// Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, these handlers
+// do not run in the applier: they run on the client's node, with a session, on a thread that may
+// block.
 inline bool ChangesFunctions(const Command& command) {
   return command.spec->group == Group::kScripting && command.parent != nullptr &&
          command.Is(kWrite) && !command.Is(kLogged);
 }
 
-// Compiles the libraries with these texts, reusing those in `present`. Only the applier may call
-// this.
+// Compiles a function library from each of `texts`, reusing any that `present` already has. Only
+// the applier may call this.
 Result<std::vector<keyspace::LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
                                                            const std::vector<std::string>& texts);
 

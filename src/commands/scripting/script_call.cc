@@ -24,11 +24,12 @@ using keyspace::ScriptStore;
 
 constexpr size_t kShaBytes = 40;
 
-// Says how a logged call names its program. EVAL always carries its text, so that it still runs if
-// a SCRIPT FLUSH precedes it in the log.
+// How a logged call identifies its script or function. EVAL always carries the script's text, so
+// that it still runs if a SCRIPT FLUSH precedes it in the log.
 enum LoggedKind : uint8_t {
-  kByText = 't',        // The text. Nodes store it only if the same text is soon sent again.
-  kByStoredText = 'T',  // The text, which all nodes store.
+  // By script text. Nodes store the script only if the same text is soon sent again.
+  kByText = 't',
+  kByStoredText = 'T',  // By script text. All nodes store the script.
   kBySha = 'h',
   kByFunction = 'f',
 };
@@ -142,8 +143,8 @@ ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
   return Target(std::move(found.script), found.replicated);
 }
 
-// Finds the program of a kLoggedScript call. Ignores SHA-1s that only this node has cached, so that
-// all nodes agree.
+// Finds the program for a kLoggedScript call. Ignores scripts that are cached only on this node, so
+// that all nodes get the same result.
 ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts) {
   const std::string_view body = name.body;
   switch (name.kind) {
@@ -192,8 +193,8 @@ bool FindScriptKeys(Args args, std::vector<int>* positions) {
 
 // --- the call ---
 
-// Measures how much memory an applied script adds beyond its arguments, and stores that in
-// ProgramHabits::extra_bytes.
+// Measures how much memory an applied script adds beyond the size of its arguments, and stores the
+// result in ProgramHabits::extra_bytes.
 class GrowthMeter {
  public:
   GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
@@ -214,16 +215,17 @@ class GrowthMeter {
   uint64_t expected_bytes_ = 0;
 };
 
-// Adds the outcome of an applied script (stopped, failed or neither) to the keyspace checksum, by
-// which nodes detect divergence. The script's reply starts at `reply_begin`.
+// Adds the outcome of an applied script (stopped, failed or succeeded) to the keyspace checksum,
+// which nodes compare to detect divergence. The script's reply starts at `reply_begin`.
 void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
   const bool failed = std::string_view(ctx.reply.buffer()).substr(reply_begin).starts_with('-');
   ctx.keyspace.checksum().AddScriptEnd(ctx.db.access().log_index,
                                        2 * static_cast<uint64_t>(stop) + (failed ? 1 : 0));
 }
 
-// Runs the program and charges its work to the host's budget. Returns true if it was stopped only
-// by the smaller budget of a net loop (ScriptRun::budget), and so must run again on a worker.
+// Runs the program and charges its work to the host's budget. Returns true if the program must be
+// run again on a worker, because it exceeded only the smaller budget of a net loop
+// (ScriptRun::budget).
 bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, ScriptHost& host) {
   const bool applied = ctx.session == nullptr;
   const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
@@ -275,7 +277,8 @@ void RunScript(Context& ctx) {
   std::string_view count_error;
   const bool counted =
       CountKeys(ctx.args, function || form.kind == Kind::kFunction, &key_count, &count_error);
-  // Redis reports an unknown function before a wrong numkeys, but an unknown script after it.
+  // Match Redis's order of errors: an unknown function is reported first, then a wrong numkeys,
+  // then an unknown script.
   if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
     return ctx.reply.Error(count_error);
   }
@@ -407,8 +410,8 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
       name.kind = target.replicated ? kByStoredText : kByText;
       break;
     case Kind::kSha:
-      // Log an unknown SHA-1 as it is, because its script may be loaded before the call is applied.
-      // Log the text of a script that only this node has cached.
+      // Log the SHA-1 if the script is replicated, or if it is unknown: it may still be loaded
+      // before the call is applied. If only this node has cached the script, log its text instead.
       name.kind = target.program == nullptr || target.replicated ? kBySha : kByStoredText;
       if (name.kind == kByStoredText) name.body = target.program->text;
   }

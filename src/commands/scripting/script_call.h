@@ -25,7 +25,7 @@ namespace kiwi::commands {
 
 inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.";
 
-// The maximum work of a call on a net loop, about a quarter of a millisecond.
+// The maximum work that a script may do on a net loop: about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;
 
 // The internal write for a script call: `_script logged-name numkeys key... arg...` (see
@@ -44,11 +44,12 @@ struct ScriptTarget {
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// The node-local settings and state that a script's commands depend on, taken from the node that
-// received the call. The log record carries them, so that every node runs the script under the same
-// conditions.
+// The node-local settings and state that affect a script's commands, taken from the node that
+// received the call. They are stored in the log record, so that every node runs the script under
+// the same conditions.
 struct ScriptAdmission {
-  // Commands that may add memory fail, unless the script has already written.
+  // If true, commands that may use more memory (kDenyOom) fail, unless the script has already
+  // written.
   bool out_of_memory = false;
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
   bool allow_all = false;        // Allows kNoScript commands (DEBUG SET-DISABLE-DENY-SCRIPTS).
@@ -63,7 +64,7 @@ struct ScriptRun {
   enum class End : uint8_t {
     kAnswered,
     kWrites,     // The call must go into the log.
-    kOtherKeys,  // The call uses keys whose stripes are not held.
+    kOtherKeys,  // The call uses keys whose stripes are not locked.
     kSlow,       // The call needs more than `budget`.
   };
 
@@ -81,26 +82,26 @@ keyspace::StripeSet NamedStripes(Args args);
 // Returns the keys and arguments that the script sees.
 inline Args ScriptInputs(Args args) { return args.subspan(3); }
 
-// Returns true if the text of the script, or one of its inputs, names PUBLISH or SPUBLISH.
+// Returns true if PUBLISH or SPUBLISH appears in the script's text, keys or arguments.
 bool MayPublish(Args args, const ScriptTarget& target);
 
-// Returns the `logged-name` argument of kLoggedScript. It encodes which program to run,
-// `admission`, and the user's name unless the user is unrestricted.
+// Returns the `logged-name` argument of kLoggedScript. It encodes the program to run, `admission`,
+// and the ACL user's name. The name is omitted for an unrestricted user.
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              const ScriptAdmission& admission);
 
 // Returns `logged_name`, a result of LoggedScriptName, with its user replaced by `user`.
 std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user);
 
-// Returns true if a result of LoggedScriptName names a script or function that is not stored, so
-// that the call will not run. Only the applier may call this.
+// Returns true if `logged_name` (from LoggedScriptName) refers to a script or function that is not
+// stored, in which case the call will not run. Only the applier may call this.
 bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
 
-// Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is
-// malformed.
+// Extracts the script text, SHA-1 or function name from `logged_name` (see LoggedScriptName).
+// Returns "" if `logged_name` is malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
-// Returns the script's SHA-1 or the function's name for a result of LoggedScriptName. Hashes the
-// text of an EVAL.
+// Returns the SHA-1 of the script, or the name of the function, that `logged_name` refers to (see
+// LoggedScriptName). For EVAL, the SHA-1 is computed from the text.
 std::string LoggedProgramName(std::string_view logged_name);
 
 // Returns the kLoggedScript command for a call with `args`. The views point into `args` and

@@ -40,8 +40,8 @@ bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
 }
 
-// Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no
-// ServerView with which to run DEBUG, so ScriptHost implements the sleep itself.
+// Returns true for DEBUG SLEEP, which Valkey's test suite calls in a script that writes. An applied
+// script has no ServerView with which to run DEBUG, so ScriptHost implements the sleep itself.
 bool SleepsForTest(const Command& command, Args args) {
   return command.Is(Special::kDebug) && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
 }
@@ -52,7 +52,7 @@ void SleepForTest(Args args, resp::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// Returns the stripes that a script must hold to call the command. A command without kWrite,
+// Returns the stripes that a script must have locked to call the command. A command without kWrite,
 // kReadOnly or kFast needs all stripes, because it may look at the whole keyspace (see
 // QueuedCommands::Stripes).
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
@@ -61,13 +61,13 @@ keyspace::StripeSet StripesOf(const Command& command, Args args) {
   return stripes;
 }
 
-// Gives each script a different TIME. Returns `unix_us`, raised if necessary above the value that
-// the previous script got, and records the result. Only the applier calls this, with all stripes
-// held exclusively.
+// Ensures that each script gets a different result from TIME. Returns `unix_us`, increased if
+// necessary to exceed the previous script's time, and records the result. Only the applier calls
+// this, with every stripe locked in exclusive mode.
 int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
   constexpr std::string_view kRecord = "script-time";
-  // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes
-  // back with it.
+  // If the recorded time is ahead of `unix_us` by more than this, the wall clock must have been set
+  // back, and TIME follows it.
   constexpr int64_t kLeadUsMax = 1'000'000;
   const keyspace::Records::Text last = records.Find(kRecord);
   int64_t last_us = 0;
@@ -106,8 +106,8 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   const ScriptAdmission& admission = options_.admission;
   if (command.Is(kWrite) && !admission.write_error.empty())
     return std::string(admission.write_error);
-  // Refuse for lack of memory only before the script's first write, because its writes cannot be
-  // undone.
+  // Fail with OOM only before the script's first write. Failing later would leave partial writes,
+  // which cannot be undone.
   if (command.Is(kDenyOom) && admission.out_of_memory && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
@@ -198,8 +198,8 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
 
 void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply) {
   const keyspace::AccessContext& access = ctx_.db.access();
-  // PUBLISH counts as growth too, because a message stays in memory until all subscribers have read
-  // it.
+  // Charge PUBLISH for memory growth too, because a message stays in memory until all subscribers
+  // have read it.
   if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
@@ -280,13 +280,13 @@ void ScriptHost::WriteLog() {
 
 namespace {
 
-// Longer arguments are assumed to be values rather than channels, and are not worth matching
-// against every pattern.
+// An argument longer than this is assumed to be a value rather than a channel name, and is not
+// worth matching against every subscribed pattern.
 constexpr size_t kChannelBytesMax = 1024;
 constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
                                                 SubscriptionKind::kShardChannel};
-// The first byte of the encoded counts. It keeps the encoding from being empty, which would mean
-// that nobody subscribes.
+// The first byte of the encoded counts whenever there are subscribers. It ensures that the encoding
+// is not empty, because an empty encoding means that there are none.
 constexpr char kAnySubscribers = '+';
 
 }  // namespace

@@ -28,12 +28,13 @@ namespace kiwi::commands {
 // Lives for one call of a script. Not thread-safe.
 class ReceiverCounts {
  public:
-  // Returns the counts for the log. `channels` are the keys and arguments of the call, any of which
-  // may name a channel. The result is empty if nobody subscribes to anything.
+  // Encodes the receiver counts for the log record. `channels` are the keys and arguments of the
+  // call, any of which may name a channel. The result is empty if there are no subscriptions at
+  // all.
   static std::string Encode(const PubsubView& pubsub, Args channels);
 
-  // `encoded` is the result of Encode for `channels`, or for no channels. Both must outlive the
-  // object.
+  // `encoded` must come from Encode, called either with the same `channels` or with an empty list.
+  // Both arguments must outlive this object.
   ReceiverCounts(std::string_view encoded, Args channels)
       : encoded_(encoded), channels_(channels) {}
 
@@ -70,7 +71,8 @@ class ScriptHost final : public lua::Host {
     ScriptAdmission admission;
     Args keys;                           // The declared keys.
     const acl::AclUser* user = nullptr;  // The caller, or null if unrestricted.
-    ScriptRun* run = nullptr;            // Set for a read, which may hold only some stripes.
+    // Set if the script runs as a read, which may have locked only some stripes.
+    ScriptRun* run = nullptr;
   };
   ScriptHost(Context& ctx, const ScriptTarget& target, const Options& options,
              lua::WatchedCall& watched)
@@ -87,30 +89,32 @@ class ScriptHost final : public lua::Host {
   void Log(int level, std::string_view text) override;
   lua::Stop Poll() override { return watched_.Poll(); }
 
-  // Returns the budget of the transaction around the script, or else the script's own.
+  // Returns the budget of the enclosing transaction if there is one, and otherwise the script's own
+  // budget.
   Budget& budget() { return ctx_.budget != nullptr ? *ctx_.budget : own_budget_; }
 
-  // Writes the buffered lines of redis.log. A script that runs as a read buffers them until it
-  // ends, because an abandoned run is repeated and would log them twice.
+  // Writes out the buffered redis.log lines. While a script runs as a read, its lines are buffered
+  // until it finishes. Otherwise a run that is abandoned and repeated would log them twice.
   void WriteLog();
 
   // Lets scripts call commands with kNoScript, for tests (DEBUG SET-DISABLE-DENY-SCRIPTS).
   static void AllowAll(bool on);
-  // Returns this node's AllowAll setting. Read it only to fill in ScriptAdmission, because other
-  // nodes may differ.
+  // Returns this node's AllowAll setting. Use it only to fill in ScriptAdmission, because the
+  // setting may differ between nodes.
   static bool AllowsAll();
 
-  // Sets a function that sees every command that a script calls. Must be set before the first
-  // script runs.
+  // Registers an observer that is notified of every command called by a script. Must be called
+  // before the first script runs.
   using Observer = void (*)(const ScriptCommand& call);
   static void SetObserver(Observer observer);
 
  private:
-  // Looks up the command in *args, or returns null. If rename-command is in use, points *args to a
-  // copy with the original name, which is valid until the next Find.
+  // Looks up the command in *args, and returns null if it is unknown. If rename-command is in use,
+  // repoints *args to a copy that has the command's original name. The copy is valid until the next
+  // Find.
   const Command* Find(Args* args);
-  // Returns the error if the script may not call the command, or an empty string. Sets *denied if
-  // ACL is the reason.
+  // Returns an error message if the script may not call the command, and otherwise an empty string.
+  // Sets *denied if the reason is a missing ACL permission.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);
   // Returns false if the run must be abandoned.
   bool CheckAndRun(Args args, resp::ReplyWriter& reply);
@@ -130,11 +134,11 @@ class ScriptHost final : public lua::Host {
   Budget own_budget_;
   bool has_written_ = false;
   std::vector<std::string_view> renamed_args_;
-  ScriptRun inner_;  // Tells handlers that a script calls them.
+  ScriptRun inner_;  // Passed to handlers, so that they know that a script is the caller.
   ReceiverCounts receivers_;
-  int slot_ = kNoSlot;   // In cluster mode, the slot of the keys used so far.
-  int db_;               // SELECT in a script does not affect the connection.
-  uint64_t calls_ = 0;   // Gives each command its own seed.
+  int slot_ = kNoSlot;  // In cluster mode, the slot of the keys used so far.
+  int db_;  // The script's own database; SELECT in a script does not affect the connection.
+  uint64_t calls_ = 0;   // Counts the commands, to give each its own random seed.
   int64_t unix_us_ = 0;  // The result of TIME, which is constant during a script.
   std::vector<std::pair<int, std::string>> log_;  // Buffered lines, with their levels.
 };

@@ -32,7 +32,7 @@ using keyspace::StringScratch;
 using keyspace::Type;
 using resp::ReplyWriter;
 
-// Parses "n". If `width` is above 0, also parses "#n" as the offset of the n-th field of `width`
+// Parses a bit offset "n". If `width` is positive, also accepts "#n", which means n times `width`
 // bits.
 bool ParseBitOffset(std::string_view text, int64_t width, int64_t* offset) {
   const bool counts_fields = width > 0 && text.starts_with('#');
@@ -40,7 +40,7 @@ bool ParseBitOffset(std::string_view text, int64_t width, int64_t* offset) {
          !(counts_fields && __builtin_mul_overflow(*offset, width, offset));
 }
 
-// Parses an offset within a string of at most `bytes_max` bytes.
+// Parses a bit offset, which must lie within the first `bytes_max` bytes.
 int64_t NextBitOffset(ArgParser& parser, int64_t width, int64_t bytes_max) {
   int64_t offset = 0;
   parser.Require(ParseBitOffset(parser.Next(), width, &offset) && offset / 8 < bytes_max,
@@ -129,13 +129,13 @@ BitRange RangeOf(int64_t start, int64_t end, size_t string_bytes, bool in_bits) 
   return {static_cast<size_t>(start) * unit, static_cast<size_t>(end + 1) * unit};
 }
 
-// Parses [start [end [BYTE | BIT]]], and leaves the defaults of missing arguments unchanged.
+// Parses [start [end [BYTE | BIT]]]. The output for a missing argument is left unchanged.
 bool RangeArgs(Context& ctx, Args args, int64_t* start, int64_t* end, bool* in_bits) {
   static constexpr Keyword<bool> kUnits[] = {{"byte", false}, {"bit", true}};
   ArgParser parser(args, 0);
   parser.Require(args.size() <= 3);
   if (parser.More()) *start = parser.Int();
-  if (args.size() == 3) {  // Redis checks the unit before the end.
+  if (args.size() == 3) {  // Redis validates BYTE/BIT before the `end` argument.
     const std::optional<bool> unit = FindKeyword(args[2], kUnits);
     parser.Require(unit.has_value());
     *in_bits = unit.value_or(false);
@@ -147,7 +147,8 @@ bool RangeArgs(Context& ctx, Args args, int64_t* start, int64_t* end, bool* in_b
 // Returns the next part of a range's bytes, or an empty view after the last one.
 using NextPart = FunctionRef<std::string_view()>;
 
-// Replies with the integer that `read` computes from the range's bytes. Defers a long range.
+// Calls `read` on the bytes of the range, and replies with the integer that it returns. For a long
+// range, this is deferred until the stripe locks are released.
 template <typename Read>
 void ReplyFrom(Context& ctx, const Object& object, const BitRange& range, Read read) {
   StringScratch scratch;
@@ -184,7 +185,8 @@ void Bitcount(Context& ctx) {
   const std::string_view bytes = StringBytes(*object, scratch);
   const BitRange range = RangeOf(start, end, bytes.size(), in_bits);
   if (range.empty()) return ctx.reply.Integer(0);
-  // The bits of the first and last byte that lie outside the range.
+  // Whole bytes are counted below, so collect the bits of the first and last byte that lie outside
+  // the range, in order to subtract them.
   const char outside[] = {
       static_cast<char>(ByteAt(bytes, range.first_byte()) & ~(0xff >> (range.begin % 8))),
       static_cast<char>(ByteAt(bytes, range.end / 8) & (0xff >> (range.end % 8)))};
@@ -198,7 +200,8 @@ void Bitcount(Context& ctx) {
   });
 }
 
-// Returns the position in the string of the first bit in the range that equals `set`, or -1.
+// Finds the first bit in `range` that equals `set`. Returns its position from the start of the
+// string, or -1 if there is none.
 int64_t FindIn(NextPart next, const BitRange& range, bool set) {
   size_t part_begin = range.first_byte() * 8;
   size_t skipped = range.begin % 8;  // Bits of the first byte before the range.
@@ -225,8 +228,8 @@ void Bitpos(Context& ctx) {
   if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   const BitRange range = RangeOf(start, end, StringLength(*object), in_bits);
   if (range.empty()) return ctx.reply.Integer(-1);
-  // Without an `end` argument, the string counts as padded with zeros, so a search for 0 finds the
-  // bit after it.
+  // Without an `end` argument, the string is treated as padded with zeros. If a search for 0 finds
+  // no such bit, it therefore returns the first position past the end.
   const int64_t otherwise = bit == 0 && ctx.args.size() <= 4 ? static_cast<int64_t>(range.end) : -1;
   ReplyFrom(ctx, *object, range, [range, bit, otherwise, budget = ctx.budget](NextPart next) {
     const int64_t found = FindIn(next, range, bit != 0);
@@ -252,9 +255,9 @@ enum class BitOperation : uint8_t {
   kXor,
   kNot,
   kOne,    // Bits that are set in exactly one source.
-  kDiff,   // Bits of the first source that no other has.
-  kDiff1,  // Bits of the other sources that the first lacks.
-  kAndor,  // Bits of the first source that another has too.
+  kDiff,   // Bits set in the first source but in no other.
+  kDiff1,  // Bits set in another source but not in the first.
+  kAndor,  // Bits set in the first source and in at least one other.
 };
 
 constexpr Keyword<BitOperation> kBitOperations[] = {
@@ -311,8 +314,8 @@ void CombineInto(char* to, size_t size, std::string_view from, BitOperation oper
   }
 }
 
-// For ONE: adds to `repeated` the bits of `from` that the earlier sources have set. `parity` is the
-// XOR of those sources.
+// For BITOP ONE: marks in `repeated` the bits that are set both in `from` and in `parity`, the XOR
+// of the earlier sources.
 void NoteRepeatedBits(char* repeated, const char* parity, std::string_view from) {
   for (size_t i = 0; i < from.size(); ++i) {
     repeated[i] = static_cast<char>(repeated[i] | (parity[i] & from[i]));
@@ -326,8 +329,8 @@ void CombineBits(char* to, size_t size, std::span<std::string_view> sources,
   constexpr size_t kBlockBytes = 16 << 10;
   const bool singles_out = SinglesOutFirst(operation);
   const std::span<std::string_view> folded = sources.subspan(singles_out ? 1 : 0);
-  // Sort by descending length, so that each block's loop can stop at the first source that has
-  // ended.
+  // Sort the sources by descending length, so that the loop for a block can stop at the first
+  // source that is too short to reach the block.
   std::ranges::sort(folded, std::greater(), [](std::string_view source) { return source.size(); });
   std::string repeated;
   for (size_t at = 0; at < size; at += kBlockBytes) {
@@ -447,8 +450,9 @@ struct BitfieldOperation {
 
 struct BitfieldCall {
   std::vector<BitfieldOperation> operations;
-  bool reads_only = true;    // True if there are only GET and OVERFLOW, even malformed ones.
-  size_t written_bytes = 0;  // The string grows to this length even if operations overflow.
+  bool reads_only = true;  // True if there are only GET and OVERFLOW, even malformed ones.
+  // The length to which the string is extended, even if operations overflow.
+  size_t written_bytes = 0;
 };
 
 Field NextField(ArgParser& parser, int64_t bytes_max) {

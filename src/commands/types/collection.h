@@ -23,7 +23,7 @@ namespace kiwi::commands {
 
 // --- ranges of ranks ---
 
-// Ranks [begin, end).
+// A half-open range of ranks, [begin, end).
 struct RankRange {
   size_t begin = 0;
   size_t end = 0;
@@ -40,8 +40,8 @@ inline RankRange RanksBetween(int64_t first, int64_t last, size_t size) {
   return {static_cast<size_t>(first), static_cast<size_t>(last) + 1};
 }
 
-// Returns true if the ranks args[2] and args[3] select few elements, whatever the collection's
-// size.
+// Returns true if the rank range from args[2] to args[3] selects only a few elements, however large
+// the collection is.
 bool NamesFewRanks(Args args);
 
 // --- pops from the first of several keys ---
@@ -62,20 +62,20 @@ struct PopRequest {
 };
 PopRequest ParsePopRequest(ArgParser& parser, const PopEnds& ends);
 
-// Returns true if `object`, the value of `key`, is null. In that case it also deletes the key if
-// the key has expired. Pops such as BLPOP need this, because no other command may ever look at the
-// key.
+// Returns true if `object`, the result of looking up `key`, is null. If the reason is that the key
+// has expired, also deletes the key. Pops such as BLPOP must do this cleanup, because no other
+// command may ever access the key.
 inline bool IsMissing(Context& ctx, std::string_view key, const keyspace::Object* object) {
   if (object == nullptr) ctx.db.DeleteExpired(key);
   return object == nullptr;
 }
 
-// Blocking::ready and Blocking::timeout_ms for calls of the form "key... timeout". A key of the
-// wrong type counts as ready, because the call then fails at once.
+// Implementations of Blocking::ready and Blocking::timeout_ms for calls of the form "key...
+// timeout". A key of the wrong type counts as ready, because the call then fails at once.
 bool ReadyOfKeys(Args args, const keyspace::Db& db);
 std::optional<int64_t> TimeoutOfKeys(Args args);
-// Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, in which a PopRequest follows the
-// timeout.
+// Implementations of Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, whose
+// arguments are a timeout followed by a PopRequest.
 bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends);
 std::optional<int64_t> TimeoutOfRequest(Args args);
 
@@ -83,25 +83,26 @@ std::optional<int64_t> TimeoutOfRequest(Args args);
 
 // The arguments of HRANDFIELD and ZRANDMEMBER after the key.
 struct RandomPicks {
-  int64_t count = 0;  // If negative, the picks are independent and may repeat.
+  int64_t count = 0;  // If negative, make -count picks, which may repeat.
   bool with_values = false;
 };
-// `option` is "withvalues" or "withscores".
+// Parses the count and an optional keyword. `option` is that keyword: "withvalues" or "withscores".
 RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
 
-// Random picks of fewer than size / kFewOf distinct elements are drawn one by one. Larger samples
-// are selected in one pass over all elements.
+// A random sample of fewer than size / kFewOf distinct elements is drawn one element at a time. A
+// larger sample is selected in a single pass over the collection.
 inline constexpr size_t kFewOf = 8;
 
-// Returns true if the picks take long or make a large reply, and so should be deferred.
+// Returns true if making `count` random picks would be slow or produce a large reply, in which case
+// the reply should be deferred.
 inline bool AreManyPicks(const keyspace::Object& object, size_t size, int64_t count) {
   const uint64_t picks = static_cast<uint64_t>(count < 0 ? -count : count);
   const uint64_t steps = count < 0 || picks < size / kFewOf ? picks : size;
   return steps > kMaxStepsAtOnce || picks * (object.memory_bytes() / size) > kMaxBytesAtOnce;
 }
 
-// Visits `count` distinct positions below `size`, by Floyd's sampling: each step draws a position
-// up to `last`, and takes `last` itself if that position is already taken.
+// Visits `count` distinct random positions below `size`, using Floyd's sampling algorithm: each
+// step draws a position up to `last`, and uses `last` itself if that position was drawn before.
 template <typename Visit>
 void PickPositions(Random& random, size_t size, size_t count, Visit visit) {
   std::unordered_set<size_t> taken;
@@ -121,7 +122,7 @@ class FieldPicker {
   FieldPicker(resp::ReplyWriter& reply, const Hash& hash, uint64_t seed, bool with_values)
       : reply_(reply), hash_(hash), random_(seed), with_values_(with_values) {}
 
-  // A negative count asks for independent picks.
+  // Picks `count` distinct fields. If `count` is negative, makes -count picks, which may repeat.
   void Pick(int64_t count) {
     if (count < 0) {
       Repeated(static_cast<uint64_t>(-count));
@@ -187,8 +188,9 @@ inline Cost CostOfLookups(std::string_view member, size_t sets) {
   return {.work = static_cast<int64_t>(sets) * (kElementWork / 4 + CopyWork(member.size()))};
 }
 
-// Chooses how to compute a set difference. Returns true if collecting the members of all other sets
-// in one hash table is faster than looking up each member of the first set in each of them.
+// Chooses the algorithm for a set difference. Returns true if it is faster to collect the members
+// of all other sets in one hash table than to look up each member of the first set in every other
+// set.
 inline bool TableIsFaster(size_t first_size, size_t others_size, size_t others) {
   return others_size < first_size * others;
 }

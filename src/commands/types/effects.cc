@@ -13,8 +13,9 @@ namespace {
 
 using keyspace::Object;
 
-// Makes replicas delete the command's expired keys first. A replica never expires a key by itself,
-// so it would otherwise use a source key that the command treated as missing.
+// Tells replicas to delete any expired keys among the command's keys, before they run the command.
+// A replica never expires a key by itself, so it would otherwise read a source key that Kiwi
+// treated as missing.
 void DeleteExpiredKeys(const Command& command, const AppliedCommand& done, EffectWriter& out) {
   std::vector<int> positions;
   if (!CommandTable::KeyPositions(command, done.args(), &positions)) return;

@@ -1,6 +1,6 @@
-// Translates an applied write into commands that have the same effect on a Redis replica
-// (clients/replicas/feed.h). Forwarding the write itself may not work: it can depend on the time
-// and the random seed of its log entry, or be unknown to Redis 7.0.
+// Translates an applied write into its "effects": commands that make the same change on a Redis
+// replica (clients/replicas/feed.h). The original write cannot always be forwarded, because it may
+// depend on the time and random seed of its log entry, or be unknown to Redis 7.0.
 #pragma once
 
 #include <cstddef>
@@ -31,8 +31,8 @@ class EffectList {
 
   size_t size() const { return size_; }
   size_t bytes() const { return bytes_.size(); }
-  int first_db() const { return first_db_; }  // Must be selected before the commands.
-  int last_db() const { return last_db_; }    // Left selected after the commands.
+  int first_db() const { return first_db_; }  // The database to select before the commands run.
+  int last_db() const { return last_db_; }    // The database that is selected after they have run.
   // Returns the commands, wrapped in MULTI and EXEC if there are several.
   std::string Encode() const;
 
@@ -43,11 +43,11 @@ class EffectList {
   int last_db_ = 0;
 };
 
-// Appends to `list` the commands that Redis replicas get for the write in `db.access().cause`. That
-// write has just been applied, and its stripes are still held.
+// Appends to `list` the commands to send to Redis replicas for the write in `db.access().cause`.
+// Must be called right after that write is applied, while its stripes are still locked.
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list);
 
-// A command that has just been applied, with its changes.
+// A command that has just been applied, and the changes that it made.
 struct AppliedCommand {
   const keyspace::Db& db;
   const keyspace::Cause& cause;
@@ -61,7 +61,7 @@ struct AppliedCommand {
   }
 };
 
-// Collects the commands that replicas get in place of a write.
+// Collects the commands to send to Redis replicas in place of a write.
 class EffectWriter {
  public:
   EffectWriter(int db, EffectList* list) : db_(db), list_(*list) {}
@@ -87,32 +87,33 @@ void AsNoted(const AppliedCommand& done, EffectWriter& out);
 void State(const AppliedCommand& done, EffectWriter& out);
 void Delete(const AppliedCommand& done, EffectWriter& out);
 void Expiry(const AppliedCommand& done, EffectWriter& out);  // Sends the new expiry of args[1].
-// Sends SET or UNLINK for each changed key, which holds a string or nothing.
+// Sends SET for each changed key that exists, and UNLINK for each deleted one. The existing keys
+// must hold strings.
 void Strings(const AppliedCommand& done, EffectWriter& out);
 // Sends all function libraries.
 void Functions(const AppliedCommand& done, EffectWriter& out);
-// For RESTORE. Defined beside its parser in keys/dump.cc.
+// The effect of RESTORE. Defined in keys/dump.cc, next to the RESTORE option parser.
 void Restore(const AppliedCommand& done, EffectWriter& out);
 
 }  // namespace effects
 
 // --- for handlers whose row has effects::AsNoted ---
 
-// Returns true if a replica feed or a slot migration collects effects. Otherwise NoteEffect does
-// nothing.
+// Returns true if a replica feed or a slot migration is collecting this write's effects. If neither
+// is, NoteEffect does nothing.
 inline bool WantsEffects(const Context& ctx) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   return cause != nullptr && cause->effects != nullptr;
 }
 
-// Records a command that Redis replicas get in place of the running write.
+// Records a command to send to Redis replicas in place of the current write.
 template <typename... Words>
 void NoteEffect(const Context& ctx, const Words&... words) {
   if (WantsEffects(ctx)) [[unlikely]]
     ctx.db.access().cause->effects->push_back({std::string(words)...});
 }
 
-// Appends arguments to the command that was noted last.
+// Appends `words` to the command most recently recorded by NoteEffect.
 inline void ExtendEffect(const Context& ctx, Args words) {
   if (!WantsEffects(ctx)) return;
   std::vector<std::string>& command = ctx.db.access().cause->effects->back();

@@ -1,9 +1,9 @@
-// The geospatial commands. An index is a sorted set whose scores are geohashes.
+// The geospatial commands. A geospatial index is a sorted set whose scores are geohashes.
 //
-// A place is stored exactly as in Redis. Longitude and latitude give 26 bits each, which are
-// interleaved, so the members of one cell of the map have adjacent scores. A search chooses a cell
-// size for which the center's cell and its eight neighbours cover the area. It then reads these
-// ranges of scores and measures the distance to each member.
+// A location is stored exactly as in Redis. The score interleaves 26 bits of longitude with 26 bits
+// of latitude, so the members in one cell of the map have adjacent scores. A search chooses a cell
+// size such that the center's cell and its eight neighbours cover the search area. It then reads
+// the score ranges of those cells, and measures the distance to each member found.
 #include <algorithm>
 #include <array>
 #include <charconv>
@@ -56,7 +56,7 @@ constexpr bool IsOnMap(const Place& place) {
          place.latitude >= -kLatitudeMax && place.latitude <= kLatitudeMax;
 }
 
-// One of 4^depth parts of the map.
+// One cell of a grid that divides the map into 2^depth columns and 2^depth rows.
 class Cell {
  public:
   struct Edges {
@@ -69,7 +69,8 @@ class Cell {
 
   Cell(const Place& place, int depth, double latitude_max = kLatitudeMax);
 
-  // `east` and `north` are -1, 0 or 1. The map wraps around at its edges.
+  // Returns the adjacent cell at the offsets `east` and `north`, each of which is -1, 0 or 1. The
+  // map wraps around at its edges.
   Cell Neighbour(int east, int north) const;
   Edges edges() const;
   Scores scores() const;
@@ -78,13 +79,13 @@ class Cell {
 
  private:
   int depth_;
-  uint64_t column_;  // From the west.
-  uint64_t row_;     // From the south.
+  uint64_t column_;  // Counted from the western edge.
+  uint64_t row_;     // Counted from the southern edge.
 };
 
 constexpr int kDepthMax = 26;
 
-// Inserts a zero before each of the low 32 bits.
+// Spreads the low 32 bits over the even bit positions, with zeros in between.
 uint64_t SpreadBits(uint64_t bits) {
   bits &= 0xffffffff;
   bits = (bits | (bits << 16)) & 0x0000ffff0000ffff;
@@ -94,7 +95,7 @@ uint64_t SpreadBits(uint64_t bits) {
   return (bits | (bits << 1)) & 0x5555555555555555;
 }
 
-// Extracts every second bit.
+// The inverse of SpreadBits: packs the bits at even positions into the low 32 bits.
 uint64_t Gather(uint64_t bits) {
   bits &= 0x5555555555555555;
   bits = (bits | (bits >> 1)) & 0x3333333333333333;
@@ -104,7 +105,7 @@ uint64_t Gather(uint64_t bits) {
   return (bits | (bits >> 16)) & 0x00000000ffffffff;
 }
 
-// Returns the start of the n-th of 2^depth equal parts of [-max, max].
+// Divides [-max, max] into 2^depth equal parts, and returns the start of part `n`.
 double Edge(uint64_t n, int depth, double max) {
   return -max + static_cast<double>(n) / static_cast<double>(uint64_t{1} << depth) * (2 * max);
 }
@@ -139,12 +140,12 @@ Place PlaceOf(double score) {
   return {Middle(Gather(bits >> 1), kLongitudeMax), Middle(Gather(bits), kLatitudeMax)};
 }
 
-// Returns the standard geohash of eleven letters.
+// Returns the standard 11-character geohash string.
 std::string GeohashText(const Place& place) {
   constexpr std::string_view kLetters = "0123456789bcdefghjkmnpqrstuvwxyz";
   constexpr int kLetterBits = 5;
   constexpr int kWholeLetters = 2 * kDepthMax / kLetterBits;
-  // The standard geohash spans the latitudes from pole to pole.
+  // A standard geohash covers latitudes from -90 to 90, whereas scores stop at kLatitudeMax.
   const uint64_t bits = Cell(place, kDepthMax, 90).bits();
   std::string text;
   for (int i = 1; i <= kWholeLetters; ++i) {
@@ -182,9 +183,9 @@ Cell::Scores Cell::scores() const {
 
 // --- distances and areas ---
 
-// Selects an implementation of the trigonometric functions. Writes use kPortable, because the last
-// bit of the C library's results can differ between nodes. Reads use kLibrary, which is faster and
-// gives the same results as Redis.
+// Selects an implementation of the trigonometric functions. Writes use kPortable, because the C
+// library's results can differ between nodes in the last bit. Reads use kLibrary (the C library),
+// which is faster and gives the same results as Redis.
 enum class Trigonometry : uint8_t { kLibrary, kPortable };
 
 // Measures distances in metres from one place, on a sphere.
@@ -200,7 +201,7 @@ class DistanceFrom {
   double cosine_;  // The cosine of the latitude.
 };
 
-// A circle, a box aligned with the meridians, or a polygon.
+// A search area: a circle, a box aligned with the meridians, or a polygon.
 class GeoArea {
  public:
   static GeoArea Circle(const Place& center, double radius_m, Trigonometry trigonometry);
@@ -211,7 +212,8 @@ class GeoArea {
   // vertices on the sphere. There must be at least one vertex.
   static GeoArea Polygon(std::vector<Place> vertices, Trigonometry trigonometry);
 
-  // Returns the work that a polygon adds to each DistanceTo, in the units of a Budget.
+  // Returns the extra work, in Budget units, that each DistanceTo call needs if the area is a
+  // polygon.
   int64_t extra_work() const { return static_cast<int64_t>(vertices_.size() / 2); }
   // Returns the score ranges of up to nine cells that cover the area, in the order in which Redis
   // searches them.
@@ -253,8 +255,8 @@ double Asin(Trigonometry how, double x) {
   return how == Trigonometry::kLibrary ? std::asin(x) : PortableAsin(x);
 }
 
-// The portable version measures the angle from the nearer axis, because the arcsine is precise only
-// for small angles.
+// Computes atan2(y, x). The kPortable version takes the arcsine of the angle from the nearer axis,
+// because the arcsine is precise only for small angles.
 double Atan2(Trigonometry how, double y, double x) {
   if (how == Trigonometry::kLibrary) return std::atan2(y, x);
   const double length = std::sqrt(x * x + y * y);
@@ -264,7 +266,7 @@ double Atan2(Trigonometry how, double y, double x) {
   return std::copysign(x < 0 ? std::numbers::pi - angle : angle, y);
 }
 
-// Returns the mean direction of the places, moved onto the map if it lies beyond its edges.
+// Returns the mean position of the places on the sphere, clamped to the bounds of the map.
 Place Centroid(std::span<const Place> places, Trigonometry how) {
   double x = 0;
   double y = 0;
@@ -275,7 +277,8 @@ Place Centroid(std::span<const Place> places, Trigonometry how) {
     y += cosine * Sin(how, Radians(place.longitude));
     z += Sin(how, Radians(place.latitude));
   }
-  constexpr double kMargin = 1e-9;  // The eastern and northern edges belong to no cell.
+  // Keeps the result off the map's eastern and northern edges, which belong to no cell.
+  constexpr double kMargin = 1e-9;
   const double latitude = Degrees(Atan2(how, z, std::sqrt(x * x + y * y)));
   return {std::clamp(Degrees(Atan2(how, y, x)), -kLongitudeMax, kLongitudeMax - kMargin),
           std::clamp(latitude, -kLatitudeMax, kLatitudeMax - kMargin)};
@@ -287,7 +290,8 @@ Cell::Edges BoundsOf(std::span<const Place> places) {
   return {west.longitude, south.latitude, east.longitude, north.latitude};
 }
 
-// Returns true if a ray from the place to the east crosses an odd number of sides.
+// Returns true if the polygon contains `place`, that is, if a ray going east from `place` crosses
+// an odd number of the polygon's sides.
 bool Encloses(std::span<const Place> vertices, const Place& place) {
   bool inside = false;
   const Place* previous = &vertices.back();
@@ -315,14 +319,15 @@ DistanceFrom::DistanceFrom(const Place& from, Trigonometry trigonometry)
       latitude_(Radians(from.latitude)),
       cosine_(Cos(trigonometry, latitude_)) {}
 
-// The haversine formula, computed in the order that gives Redis's digits.
+// Uses the haversine formula, with the operations ordered so that the result matches Redis's to the
+// last digit.
 double DistanceFrom::To(const Place& place) const {
   const double latitude = Radians(place.latitude);
   const double v = Sin(trigonometry_, (Radians(place.longitude) - longitude_) / 2);
   if (v == 0) return kEarthRadiusM * std::abs(latitude - latitude_);
   const double u = Sin(trigonometry_, (latitude - latitude_) / 2);
   const double square = u * u + cosine_ * Cos(trigonometry_, latitude) * v * v;
-  // For antipodal places, rounding may take the root past 1.
+  // Clamp the square root to 1, which rounding can make it exceed for antipodal places.
   return 2 * kEarthRadiusM * Asin(trigonometry_, std::min(std::sqrt(square), 1.0));
 }
 
@@ -370,7 +375,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place) const {
 
 std::optional<double> GeoArea::DistanceTo(const Place& place, const DistanceFrom& center,
                                           Trigonometry trigonometry, double slack) const {
-  // Apart from rounding, no distance is shorter than its north-south component.
+  // Reject distant places cheaply: apart from rounding errors, a distance is never shorter than its
+  // north-south component.
   constexpr double kRounding = 1 + 1e-9;
   const double north_m =
       kEarthRadiusM * std::abs(Radians(place.latitude) - Radians(center_.latitude));
@@ -384,8 +390,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place, const DistanceFrom
   return distance_m > half_width_m_ * slack ? std::nullopt : std::optional(distance_m);
 }
 
-// Returns the bounding box. Its width is measured on the side nearer to the pole, which spans more
-// degrees.
+// Returns the area's bounding box. The width is measured on the side nearer to the pole, where the
+// same distance spans more degrees of longitude.
 Cell::Edges GeoArea::edges() const {
   if (!vertices_.empty()) return BoundsOf(vertices_);
   const double north = Degrees(half_height_m_ / kEarthRadiusM);
@@ -406,7 +412,7 @@ int GeoArea::Depth() const {
   if (reach_m == 0) return kDepthMax;
   int depth = -1;
   for (double m = reach_m; m < kMapM && depth <= kDepthMax + 2; m *= 2) ++depth;
-  // Cells are narrower towards the poles.
+  // Cells get narrower towards the poles, so use larger cells at high latitudes.
   const double latitude = std::abs(center_.latitude);
   depth -= (latitude > 66) + (latitude > 80);
   return std::clamp(depth, 1, kDepthMax);
@@ -442,15 +448,15 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
                                         (direction.east < 0 && cell.west < area.west) ||
                                         (direction.east > 0 && cell.east > area.east));
     const Cell::Scores next = middle.Neighbour(direction.east, direction.north).scores();
-    // If the map is only two cells wide, both neighbours are the same cell.
+    // Skip duplicates: if the grid is only two cells wide, opposite neighbours are the same cell.
     const bool known = std::find(scores.begin(), scores.end(), next) != scores.end();
     if (!needless && !known) scores.push_back(next);
   }
   return scores;
 }
 
-// Returns kPortable for calls that run on every node: writes, and the reads of a writing script.
-// These have no session.
+// Returns kPortable for calls that run on every node, namely writes and the reads inside a script
+// that writes. Such calls are recognized by having no session.
 Trigonometry TrigonometryFor(const Context& ctx) {
   return ctx.session == nullptr ? Trigonometry::kPortable : Trigonometry::kLibrary;
 }
@@ -466,7 +472,7 @@ Place NextPlace(ArgParser& parser) {
   return place;
 }
 
-// Returns the length of the unit in metres.
+// Parses a distance unit (m, km, ft or mi), and returns its length in metres.
 double NextUnit(ArgParser& parser) {
   static constexpr Keyword<double> kUnits[] = {
       {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
@@ -521,8 +527,8 @@ bool GeoaddChangesNothing(Context& ctx) {
   return !GeoaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// Calls reply(place) for each member that the arguments name, and replies with null for missing
-// ones.
+// Calls reply(place) for each member named in the arguments. Writes a null reply for each member
+// that does not exist.
 template <typename Reply>
 void ForEachPlace(Context& ctx, bool null_is_array, Reply reply) {
   const Object* object = nullptr;
@@ -576,7 +582,7 @@ enum class Order : uint8_t { kAsFound, kNearestFirst, kFarthestFirst };
 struct Wanted {
   Order order = Order::kAsFound;
   size_t count = 0;  // 0 for all.
-  bool any = false;  // Stops at the first `count` matches instead of finding the nearest.
+  bool any = false;  // ANY: stop at the first `count` matches instead of finding the nearest.
   double unit_m = 1;
   bool distance = false;
   bool score = false;
@@ -626,8 +632,8 @@ class Finder {
   std::vector<GeoMatch> found_;
 };
 
-// Passes the members of the cells that cover the area to `finder`. Returns false if there are more
-// than `steps_max`.
+// Passes to `finder` every member in the cells that cover `area`. Returns false if there are more
+// than `steps_max` such members.
 bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, Finder& finder,
                  Budget* budget) {
   size_t steps = 0;
@@ -669,8 +675,8 @@ void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wa
   }
 }
 
-// Defers the search until the locks are released. It then runs on a snapshot of the cells that
-// cover the area.
+// Defers the search until the stripe locks are released. The search then runs on a snapshot of the
+// cells that cover the area.
 void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();
@@ -692,11 +698,13 @@ enum class Form : uint8_t { kRadius, kRadiusByMember, kSearch };
 // The parsed arguments of a search.
 class Query {
  public:
-  // `parser` is at the argument after the source key. `source` is null if that key is missing, or
-  // if the caller only needs the target. Parsing continues after an error, to find the target.
+  // `parser` must be at the argument after the source key. `source` is null if that key is missing,
+  // or if the caller only wants to find the destination key. Parsing continues after an error, so
+  // that the destination key is still found.
   Query(ArgParser& parser, Form form, bool may_store, const Object* source);
 
-  // Checks the combination of the options. `command` is the name for error texts.
+  // Checks that the options are valid together. `command` is the command name to use in error
+  // messages.
   void Validate(std::string_view command);
 
   GeoArea Area(Trigonometry trigonometry) const {
@@ -707,7 +715,7 @@ class Query {
   }
 
   Wanted wanted;
-  size_t target = 0;  // Position of the key to store the result in, or 0.
+  size_t target = 0;  // The argument index of the destination key, or 0 if there is none.
   bool stores_distance = false;
 
  private:
@@ -729,7 +737,7 @@ class Query {
   Place center_;
   bool has_area_ = false;
   bool is_box_ = false;
-  double width_ = 0;  // In the call's unit. For a circle, the radius.
+  double width_ = 0;  // In the distance unit given by the client. For a circle, the radius.
   double height_ = 0;
   std::vector<Place> vertices_;
 };
@@ -862,7 +870,8 @@ void Query::Validate(std::string_view command) {
 // --- commands ---
 
 void StoreMatches(Context& ctx, const Object* source, const Query& query) {
-  std::vector<std::pair<std::string, double>> items;  // Copies, since the target may be the source.
+  // Copy the members, because the destination key may be the same as the source key.
+  std::vector<std::pair<std::string, double>> items;
   if (source != nullptr) {
     const GeoArea area = query.Area(TrigonometryFor(ctx));
     if (!AffordsSearch(ctx, ZsetReader(*source), area)) return;

@@ -138,8 +138,8 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Sends replicas the resulting value instead of HINCRBYFLOAT, because their floating-point
-// arithmetic may differ.
+// Sends replicas the resulting value instead of HINCRBYFLOAT, because a replica's floating-point
+// arithmetic may differ from Kiwi's.
 void EffectOfHincrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   const std::string_view field = done.args()[2];
   const LiveHash hash(done.db, *done.object());
@@ -199,8 +199,8 @@ void Hexists(Context& ctx) {
   ctx.reply.Integer(object && LiveHash(ctx.db, *object).Get(ctx.args[2]));
 }
 
-// Charges a transaction's or script's budget for up to `count_max` expired fields, which a read has
-// to skip.
+// Charges the enclosing transaction or script for the expired fields that a read has to skip,
+// counting at most `count_max` of them.
 void PayForExpired(Context& ctx, const Object& object, size_t count_max = SIZE_MAX) {
   if (ctx.budget == nullptr) return;
   const size_t expired = LiveHash(ctx.db, object).CountExpired(count_max);
@@ -234,7 +234,8 @@ void Hkeys(Context& ctx) { ReplyAll(ctx, true, false); }
 void Hvals(Context& ctx) { ReplyAll(ctx, false, true); }
 void Hgetall(Context& ctx) { ReplyAll(ctx, true, true); }
 
-// Calls pick(reply, fields), which makes `count` picks. Defers the call if it is slow.
+// Calls pick(reply, fields) to reply with `count` random fields. If that would be slow, the call is
+// deferred until the stripe locks are released.
 template <typename Pick>
 void PickFields(Context& ctx, const Object& object, int64_t count, Pick pick) {
   const bool is_slow = AreManyPicks(object, HashReader(object).size(), count) ||
@@ -275,7 +276,8 @@ void Hrandfield(Context& ctx) {
       });
 }
 
-// Defers a scan of the same positions that HashReader::Scan would visit.
+// Defers an HSCAN until the stripe locks are released. It visits the same positions as
+// HashReader::Scan would.
 void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
@@ -323,13 +325,13 @@ void Hscan(Context& ctx) {
 constexpr std::string_view kWrongFieldCount =
     "ERR numfields should be greater than 0 and match the provided number of fields";
 
-// Parses one run of consecutive options. Returns the text of an error, or an empty string.
+// Parses one group of consecutive options. Returns an error message, or an empty string on success.
 using OptionParser = FunctionRef<std::string(Args options)>;
 
 // The options of HSETEX or HGETEX.
 struct FieldOptions {
-  // Parses `options`, adding to those of earlier calls. Returns the text of an error, or an empty
-  // string.
+  // Adds `options` to any that were parsed before. Returns an error message, or an empty string on
+  // success.
   [[nodiscard]] std::string Parse(Args options);
 
   bool of_hsetex = false;
@@ -350,9 +352,9 @@ std::string FieldOptions::Parse(Args options) {
   return parser.error();
 }
 
-// Parses options from args[begin] on, followed by "FIELDS numfields field...". As in Redis 8,
-// options may also follow the fields. Each field takes `width` arguments, all of which go into
-// *fields.
+// Parses the options starting at args[begin], followed by "FIELDS numfields field...". As in Redis
+// 8, options may also follow the fields. Each field takes `width` arguments, and *fields is set to
+// all of these arguments.
 bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser parse, Args* fields) {
   ArgParser parser(ctx.args, begin);
   size_t options = 0;
@@ -369,7 +371,8 @@ bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser pa
   return parser.Check(ctx);
 }
 
-// Parses a call without options. Fails with `count_error` if numfields does not match.
+// Parses "FIELDS numfields field..." for a command that has no options. Fails with `count_error` if
+// numfields does not match the number of fields.
 bool FieldsArg(Context& ctx, std::string_view count_error, Args* fields) {
   ArgParser parser(ctx.args, 2);
   parser.Require(parser.Eat("fields"));
@@ -379,7 +382,8 @@ bool FieldsArg(Context& ctx, std::string_view count_error, Args* fields) {
   return parser.Check(ctx);
 }
 
-// Works like ExpireArg with `positive_only`, but also accepts 0.
+// Parses the expiry time of a hash field. Works like ExpireArg with `positive_only`, except that 0
+// is accepted too.
 bool FieldTimeArg(Context& ctx, std::string_view text, ExpireUnit unit, std::string_view name,
                   int64_t* at_ms) {
   return ExpireArg(ctx, text, unit, /*positive_only=*/text != "0", name, at_ms);
@@ -400,8 +404,8 @@ enum FieldResult : int8_t {
   kFieldDeleted = 2,
 };
 
-// Notes the effect "command key options... FIELDS count args...", or "command key args..." if
-// `count` is 0.
+// Records a command for Redis replicas (see NoteEffect): "command key options... FIELDS count
+// args...", or just "command key args..." if `count` is 0.
 void NoteFields(const Context& ctx, std::string_view command,
                 std::initializer_list<std::string_view> options, size_t count, Args args) {
   if (!WantsEffects(ctx) || args.empty()) return;
@@ -505,7 +509,8 @@ void ReplyNulls(Context& ctx, size_t count) {
   for (size_t i = 0; i < count; ++i) ctx.reply.Null();
 }
 
-// Replies with the value of each field and deletes it. Returns the number of deleted fields.
+// Replies with the value of each field, and deletes the field. Returns the number of fields
+// deleted.
 size_t TakeFields(Context& ctx, Args fields) {
   HashWriter hash(ctx.db, ctx.args[1]);
   std::vector<std::string_view> deleted;
@@ -552,8 +557,8 @@ void Hgetex(Context& ctx) {
   }
 }
 
-// Returns the cost of copying all named values except the largest, since a call can name a large
-// field many times.
+// Returns the cost of copying all requested values except the largest. This cost can far exceed the
+// size of the hash, because a call can name a large field many times.
 Cost ExcessOfHgetex(const Command&, Args args, const keyspace::Db& db) {
   const Object* const object = db.FindNoTouch(args[1]);
   if (object == nullptr || object->type() != Type::kHash) return {};
@@ -576,8 +581,8 @@ bool MeetsFieldCondition(const Context& ctx, const Object* object, Args pairs,
   return true;
 }
 
-// Handles HSETEX with an expiry in the past: sets the fields and deletes them at once, which raises
-// both events.
+// Handles HSETEX with an expiry in the past: sets the fields and immediately deletes them, so that
+// keyspace events are raised for both steps.
 void SetExpiredFields(Context& ctx, Args pairs) {
   std::vector<std::string_view> fields;
   for (size_t i = 0; i < pairs.size(); i += 2) fields.push_back(pairs[i]);
@@ -592,8 +597,8 @@ void SetExpiredFields(Context& ctx, Args pairs) {
 void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
   HashWriter hash(ctx.db, ctx.args[1]);
   for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
-  // Send replicas a plain HSET unless an expiry is involved, so that those without HSETEX keep
-  // working.
+  // Send replicas a plain HSET unless an expiry is involved, because older replicas do not support
+  // HSETEX.
   if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
     NoteFields(ctx, "hset", {}, 0, pairs);
   } else if (at_ms == keyspace::kKeepExpiry) {
@@ -625,8 +630,9 @@ void Hsetex(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
-// Implements kExpireFieldsCommand, which the leader's expiry cycle proposes. Checks each key again,
-// because it may have changed, or its slot may have begun to move, since the proposal.
+// Implements kExpireFieldsCommand, which the leader's expiry cycle proposes. Each key is checked
+// again here: since the proposal, the key may have changed, or its slot may have started moving to
+// another shard.
 void RemoveExpiredFields(Context& ctx) {
   size_t left = kExpiredFieldsMax;
   for (const std::string_view key : ctx.args.subspan(1)) {

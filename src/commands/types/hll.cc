@@ -14,7 +14,8 @@ namespace {
 constexpr std::string_view kMagic = "HYLL";
 constexpr size_t kEncodingAt = 4;
 constexpr size_t kCountAt = 8;
-constexpr size_t kOutdatedAt = 15;  // the top byte of the count
+// The offset of the cached count's top byte, which has the "outdated" bit.
+constexpr size_t kOutdatedAt = 15;
 constexpr char kOutdated = '\x80';
 constexpr char kDense = 0;
 constexpr char kSparse = 1;
@@ -22,7 +23,8 @@ constexpr char kSparse = 1;
 constexpr int kIndexBits = 14;
 constexpr int kValueMax = 64 - kIndexBits + 1;  // The highest value that a register can reach.
 constexpr int kSparseValueMax = 32;
-constexpr int kSparseRunMax = 4;  // For registers that are not 0.
+// The longest run of nonzero registers that one opcode can encode.
+constexpr int kSparseRunMax = 4;
 constexpr int kShortZeroRunMax = 64;
 
 // MurmurHash64A with the seed that Redis uses.
@@ -52,7 +54,8 @@ uint64_t HashOf(std::string_view bytes) {
 constexpr size_t kGroupRegisters = 8;
 constexpr size_t kGroupBytes = 6;
 
-// Returns the eight registers as one byte each, by moving groups of 24, 12 and then 6 bits apart.
+// Unpacks eight 6-bit registers into one byte each, by shifting apart groups of 24, 12 and then 6
+// bits.
 uint64_t Spread(const char* group) {
   uint64_t word = 0;
   std::memcpy(&word, group, kGroupBytes);
@@ -77,7 +80,7 @@ void Pack(const HllRegisters& registers, char* group) {
   }
 }
 
-// Locates a register within the three bytes that hold four of them.
+// The location of a register in the dense encoding, where every three bytes hold four registers.
 struct DensePlace {
   explicit DensePlace(int index)
       : at(kHllHeaderBytes + static_cast<size_t>(index) / 4 * 3), shift(index % 4 * 6) {}
@@ -350,9 +353,9 @@ HllWriter::Result HllWriter::RaiseSparse(HllRegister wanted) {
   return Result::kRaised;
 }
 
-// Merges adjacent runs of equal value, exactly as Redis does, so that the bytes are the same. Takes
-// five steps from `at`, the run before the changed one. Each step either merges two runs or moves
-// on to the next.
+// Merges adjacent runs that have the same value, exactly as Redis does, so that the resulting bytes
+// are identical. Starts at `at`, the run before the changed one, and takes five steps. Each step
+// either merges two runs or advances to the next run.
 void HllWriter::JoinRuns(size_t at) {
   for (int attempts = 0; attempts < 5 && at < bytes_.size(); ++attempts) {
     const Run run = RunAt(bytes_, at);

@@ -32,28 +32,29 @@ struct HllRegister {
   int index;
   int value;
 };
-// Returns the register that an element maps to, and the value to which the element raises it.
+// Hashes an element to a register index and a value. Adding the element raises that register to at
+// least this value.
 HllRegister HllRegisterOf(std::string_view element);
 
 // Returns true if `value` has a valid HyperLogLog header. The registers may still be malformed.
 bool IsHll(std::string_view value);
 bool IsDenseHll(std::string_view value);
-// Returns the estimate, from the cache if that is current. Returns nullopt if the value is
-// malformed.
+// Returns the estimated cardinality, using the cached count if it is up to date. Returns nullopt if
+// `value` is malformed.
 std::optional<int64_t> CountHll(std::string_view value);
 int64_t CountHll(const HllRegisters& registers);
-// Raises the registers to those of `value`. Returns false if it is malformed, possibly after
-// raising some.
+// Merges `value` into *registers, keeping the maximum for each register. Returns false if `value`
+// is malformed, in which case *registers may have been partly updated.
 [[nodiscard]] bool MergeHll(std::string_view value, HllRegisters* registers);
 // Returns the runs of a sparse value as text, for PFDEBUG.
 std::string DescribeHllRuns(std::string_view value);
 
-// Raises a register in place, in a dense value of kHllDenseBytes. Returns false if the register
-// was already high enough.
+// Raises a register in place. `value` must be in the dense encoding and kHllDenseBytes long.
+// Returns false if the register was already high enough.
 bool RaiseDenseHll(char* value, HllRegister wanted);
 bool WouldRaiseDenseHll(std::string_view value, HllRegister wanted);
-// Returns true if setting `wanted` would change the value, in either encoding. Also returns true if
-// the value is malformed or would become dense.
+// Returns true if raising the register `wanted` would change `value`, which may be sparse or dense.
+// Also returns true if `value` is malformed or would be converted to the dense encoding.
 bool WouldRaiseHll(std::string_view value, HllRegister wanted);
 
 // Edits a private copy of a HyperLogLog, which must be at most kHllBytesMax long. As in Redis, the
@@ -83,7 +84,7 @@ class HllWriter {
 
   std::string bytes_;
   const size_t sparse_bytes_max_;
-  Place resume_;  // A run from which the search for a later register can start.
+  Place resume_;  // The run at which to resume when searching for a higher register index.
 };
 
 }  // namespace kiwi::commands

@@ -30,13 +30,14 @@ using resp::ReplyWriter;
 
 constexpr std::string_view kMalformed = "INVALIDOBJ Corrupted HLL object detected";
 
-// Sets *object to null if the key is missing, and otherwise *value to its bytes. Returns false
-// after replying with an error.
+// Looks up the HyperLogLog at `key`, and sets *value to its bytes. Sets *object to null if the key
+// is missing. Returns false after replying with an error.
 bool FindHll(Context& ctx, std::string_view key, const Object** object, std::string_view* value) {
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   *value = {};
   if (*object == nullptr) return true;
-  // *value outlives `scratch`, but points into it only for an integer, which IsHll rejects.
+  // *value may safely outlive `scratch`: it points into `scratch` only for an integer-encoded
+  // string, and IsHll rejects those.
   StringScratch scratch;
   *value = StringBytes(**object, scratch);
   if (IsHll(*value) && value->size() <= kHllBytesMax) return true;
@@ -49,7 +50,7 @@ HllWriter WriterOf(const Context& ctx, std::string_view value) {
   return {value, ctx.keyspace.options().hll_sparse_max_bytes};
 }
 
-// Stores the writer's value, and keeps the time to live.
+// Stores the bytes of `hll` at `key`, preserving the key's TTL.
 void Store(Context& ctx, std::string_view key, const Object* old, const HllWriter& hll) {
   const std::string_view bytes = hll.bytes();
   StringBuild(ctx.db, key, bytes.size(), old == nullptr ? kNoExpiry : old->expire_at_ms(),
@@ -75,7 +76,7 @@ void Pfadd(Context& ctx) {
   std::string_view value;
   if (!FindHll(ctx, ctx.args[1], &object, &value)) return;
   if (IsDenseHll(value)) return ctx.reply.Integer(AddToDense(ctx, value));
-  // Each element needs a linear search in the sparse value.
+  // Charge scripts for the linear search of the sparse value that each element needs.
   if (ctx.script != nullptr)
     Spend(ctx.budget, {.work = static_cast<int64_t>(ctx.args.size() * value.size() / 8)});
   HllWriter hll = WriterOf(ctx, value);
@@ -124,7 +125,7 @@ void CountLater(Context& ctx) {
     if (!FindHll(ctx, key, &object, &value)) return;
     if (object != nullptr) objects.push_back(object);
   }
-  // A key that is named many times is held only once.
+  // Remove duplicates, so that a key that is named many times is retained only once.
   std::sort(objects.begin(), objects.end());
   objects.erase(std::unique(objects.begin(), objects.end()), objects.end());
   const auto values = std::make_shared<std::vector<HeldString>>();
@@ -136,7 +137,7 @@ void CountLater(Context& ctx) {
   ctx.deferred->Add(ctx.reply, 0, [values](ReplyWriter& reply) {
     HllRegisters registers{};
     for (HeldString& held : *values) {
-      HeldString value = std::move(held);  // Frees its memory before the next value.
+      HeldString value = std::move(held);  // Moved out, so that each value is freed once merged.
       if (!MergeHll(value.Bytes(), &registers)) {
         reply.Error(kMalformed);
         return true;
@@ -262,7 +263,8 @@ void Pfselftest(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Assumes the size of the dense encoding, because any PFADD or PFMERGE may convert a sparse value.
+// Estimates the memory growth as the size of the dense encoding, because any PFADD or PFMERGE may
+// convert a sparse value to dense.
 uint64_t GrowthOfPfadd(Args args, const keyspace::Db* db) {
   return GrowthOfStringTo(kHllDenseBytes, args, db);
 }

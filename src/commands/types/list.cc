@@ -35,8 +35,8 @@ struct MoveEnds {
   bool to_last = false;
 };
 
-// Calls write(list, reply). If `much` is set, the call is too slow to run under the locks, and is
-// deferred with a copy of the list that shares its chunks.
+// Calls write(list, reply). `much` means that the call is too slow to run under the stripe locks.
+// It is then deferred, and gets a copy of the list that shares the original's chunks.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
@@ -77,7 +77,7 @@ void Push(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(list.size()));
 }
 
-// Replies with the element at one end of the list under `key`, which must exist, and removes it.
+// Pops an element from one end of the list at `key`, and replies with it. The key must exist.
 void PopElement(Context& ctx, std::string_view key, bool last) {
   ListWriter(ctx.db, key).Pop(last, [&](std::string_view element) { ctx.reply.Bulk(element); });
 }
@@ -156,8 +156,8 @@ void Ltrim(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Charges the budget for LREM's search for up to `limit` matching elements. Returns false if no
-// element matches.
+// Charges the budget for the search that LREM needs to find up to `limit` matching elements.
+// Returns false if no element matches.
 bool SpendOnRemoval(Context& ctx, const ListReader& list, size_t limit, bool from_end) {
   size_t found = 0;
   size_t compared = list.size();
@@ -183,7 +183,7 @@ void Lrem(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(erased));
 }
 
-// Parses the ends of LMOVE and BLMOVE.
+// Parses the two LEFT/RIGHT arguments of LMOVE and BLMOVE.
 MoveEnds ParseMoveEnds(ArgParser& parser) {
   return {.from_last = parser.Choose(kListEnds), .to_last = parser.Choose(kListEnds)};
 }
@@ -206,15 +206,16 @@ void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveE
     ListWriter list(ctx.db, to);
     list.Insert(ends.to_last ? list.size() : 0, element);
   }
-  // If source and target are one list, a push to the head has shifted the element by one. The push
-  // comes first so that such a list never becomes empty, which would drop its time to live.
+  // If source and destination are the same list, a push to the head has shifted the element by one
+  // position. We push before removing so that such a list never becomes empty, which would drop its
+  // TTL.
   if (from == to && !ends.to_last) ++position;
   ReportEvents(ctx, {'l', PopName(ends.from_last)});
   ListWriter(ctx.db, from).Erase(position, position + 1);
   ctx.reply.Bulk(element);
 }
 
-// Pops from the first key that exists, and replies with its name and the elements.
+// Pops elements from the first key that exists, and replies with the key's name and the elements.
 void PopFromFirst(Context& ctx, const PopRequest& request) {
   for (const std::string_view key : request.keys) {
     const Object* object = nullptr;
@@ -427,7 +428,8 @@ void Blmpop(Context& ctx) {
   if (parser.Check(ctx) && TimeoutArg(ctx, ctx.args[1])) PopFromFirst(ctx, request);
 }
 
-// Returns true if the source exists or the arguments are malformed. The target is not checked.
+// Returns true if a blocked move can run: either the source list exists, or the arguments are
+// malformed. The destination is not checked.
 bool ReadyToMove(Args args, const Db& db) {
   ArgParser parser(args, 3);
   if (parser.rest().size() > 1) ParseMoveEnds(parser);

@@ -71,7 +71,8 @@ void Srem(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
-// Removes a random member, and appends it to the SREM that the caller has noted as its effect.
+// Removes and returns a random member. Also appends the member to the SREM command that the caller
+// has recorded for replicas with NoteEffect.
 std::string PopRandom(Context& ctx, Random& random) {
   const Object& object = *ctx.db.FindNoTouch(ctx.args[1]);
   const SetReader reader(object);
@@ -232,7 +233,8 @@ void Srandmember(Context& ctx) {
   FieldPicker(ctx.reply, members, ctx.seed, /*with_values=*/false).Pick(count);
 }
 
-// Defers a scan of the same positions that SetReader::Scan would visit.
+// Defers an SSCAN until the stripe locks are released. It visits the same positions as
+// SetReader::Scan would.
 void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
@@ -277,8 +279,8 @@ using Visit = FunctionRef<bool(std::string_view member)>;  // Returns false to s
 
 enum class SetOperation : uint8_t { kIntersection, kUnion, kDifference };
 
-// Appends null for a missing key. Returns false after replying with an error if a key holds another
-// type.
+// Looks up `keys` and appends their sets to *sets, with null for a missing key. Returns false after
+// replying with an error if a key holds another type.
 bool FindSets(Context& ctx, Args keys, std::vector<const Object*>* sets) {
   for (const std::string_view key : keys) {
     const Object* object = nullptr;
@@ -294,7 +296,7 @@ bool AnyHas(std::span<const Object* const> sets, std::string_view member) {
   });
 }
 
-// Counts the members that all sets have, up to `limit` unless that is 0.
+// Returns the size of the intersection of `sets`. Stops counting at `limit`, unless `limit` is 0.
 int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget* budget) {
   constexpr size_t kPortion = 128;
   if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return 0;
@@ -331,8 +333,8 @@ void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit 
   switch (operation) {
     case SetOperation::kIntersection: {
       if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return;
-      // Sort stably, because the set that comes first decides the order of the stored members,
-      // on which nodes must agree.
+      // Use a stable sort: the first set determines the order of the stored members, and that order
+      // must be the same on all nodes.
       std::stable_sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
         return SetReader(*a).size() < SetReader(*b).size();
       });
@@ -386,8 +388,8 @@ void ReplySetResult(Context& ctx) {
   static_cast<void>(bound.Exceeded());
 }
 
-// Adds the members to the target without a temporary copy. The target must not be one of the
-// sources.
+// Writes the result directly to the destination key, without a temporary copy. The destination must
+// not be one of the sources.
 template <SetOperation kOperation>
 void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
   ctx.db.Delete(ctx.args[1]);
@@ -397,7 +399,7 @@ void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
       target.Add(member);
       return true;
     });
-  } else {  // The target itself removes duplicates.
+  } else {  // No need to filter duplicates: the destination set ignores them.
     for (const Object* const set : sets) {
       if (set == nullptr) continue;
       SetReader(*set).ForEach([&](std::string_view member) { target.Add(member); });

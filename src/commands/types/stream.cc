@@ -44,8 +44,8 @@ using keyspace::Type;
 
 // --- removing entries that consumer groups refer to ---
 
-// Decides what happens when a command removes an entry that a group has pending or has not read
-// yet.
+// Determines what happens when a command removes an entry that is still pending in a consumer
+// group, or that a group has not read yet.
 enum class ReferencePolicy : uint8_t {
   kKeep,    // The entry is removed, but stays pending.
   kDelete,  // The entry is removed, and is no longer pending.
@@ -55,8 +55,8 @@ constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", Reference
                                                            {"delref", ReferencePolicy::kDelete},
                                                            {"acked", ReferencePolicy::kAcked}};
 
-// The entries that one command removes or acknowledges. The command fills this in before it changes
-// the stream.
+// The entries that one command will remove or acknowledge. The command builds this plan before it
+// changes the stream.
 struct StreamRemoval {
   // The ids to acknowledge, by group name.
   std::map<std::string, std::vector<keyspace::StreamId>> acknowledged;
@@ -67,7 +67,8 @@ struct StreamRemoval {
   bool empty() const { return entries() == 0 && acknowledged.empty(); }
 };
 
-// Calls `visit(group, id)` for each of the ascending `ids` that is pending in a group.
+// Calls `visit(group, id)` for each id in `ids` that is pending in a group. `ids` must be in
+// ascending order.
 template <typename Visit>
 void ForEachPending(Context& ctx, const Stream& stream, const std::vector<StreamId>& ids,
                     Visit visit) {
@@ -100,8 +101,8 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     if (spares_pending) range.to = std::min(range.to, group->last_id);
   });
-  // Scan in windows of doubling size, so that only the pending entries near the trimmed ones are
-  // visited.
+  // Scan the stream in windows that double in size, so that we only examine pending entries near
+  // the ones being trimmed.
   std::vector<StreamId> ids;
   for (range.limit = most; ids.size() < most; range.limit *= 2) {
     std::vector<StreamId> window;
@@ -119,7 +120,8 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   return ids;
 }
 
-// Plans a trim with DELREF or ACKED, which is always exact. The work is charged to `ctx.budget`.
+// Plans a trim with the DELREF or ACKED option. Such a trim is never approximate. The work is
+// charged to `ctx.budget`.
 StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& trim,
                        ReferencePolicy policy) {
   const std::vector<StreamId> ids = ChooseTrimmed(ctx, stream, trim, policy);
@@ -130,8 +132,8 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
       removal.acknowledged[group.name].push_back(id);
     });
   }
-  // Trim the ids that form a prefix of the stream. The others follow an entry that stays, so delete
-  // them one by one.
+  // Ids that form a prefix of the stream can be removed by a trim. The remaining ids come after an
+  // entry that is kept, so they must be deleted one by one.
   uint64_t visited = 0;
   stream.ForEach({.limit = ids.size()}, [&](const keyspace::StreamEntry& entry) {
     if (removal.trimmed == visited++ && entry.id == ids[removal.trimmed]) ++removal.trimmed;
@@ -165,7 +167,8 @@ void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stre
 constexpr std::string_view kLongProducer = "ERR producer ID must not exceed 1024 bytes";
 static_assert(StreamProducers::kNameBytesMax == 1024);
 
-// Computes the idempotent id of IDMPAUTO as Redis does. The order of the pairs does not matter.
+// Computes the idempotency id for IDMPAUTO from an entry's field-value pairs, as Redis does. The
+// order of the pairs does not affect the result.
 std::string DigestOfFields(Args fields) {
   std::array<uint64_t, 2> sum = {};
   std::array<uint64_t, 2> parity = {};
@@ -189,8 +192,8 @@ std::optional<StreamId> FindMessage(const Context& ctx, const Stream& stream,
   return stream.producers()->Find(producer, message, ShownUnixMs(ctx, ctx.now_ms()));
 }
 
-// Removes a few expired IDMP records. Each write removes more than it can add, so expired records
-// cannot pile up.
+// Removes a few expired idempotency (IDMP) records. Each write may remove more records than it can
+// add, so expired records cannot pile up.
 void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
   constexpr size_t kRecordsPerWrite = 16;
   if (stream.producers() == nullptr || stream.producers()->record_count() == 0) return;
@@ -249,7 +252,8 @@ void Xcfgset(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Restores one IDMP record. When Redis rewrites its AOF, it emits one XIDMPRECORD for each record.
+// Implements XIDMPRECORD, which restores one idempotency (IDMP) record. Redis emits this command
+// for each record when it rewrites its AOF.
 void Xidmprecord(Context& ctx) {
   ArgParser parser(ctx.args, 2);
   const std::string_view producer = parser.Next();
@@ -357,8 +361,8 @@ AddArgs ParseXadd(ArgParser& parser) {
       break;
     }
   }
-  // IDMP forbids only "ms-*". A full "ms-seq" id is allowed, because Redis replicates such an XADD
-  // in that form.
+  // With IDMP, only an id of the form "ms-*" is refused. A full "ms-seq" id is allowed, because
+  // that is the form in which Redis replicates an XADD with IDMP.
   parser.Require(options.producer.empty() || !options.any_seq,
                  "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
   CheckLimit(parser, options);
@@ -374,8 +378,8 @@ AddArgs ParseXtrim(ArgParser& parser) {
   return options;
 }
 
-// Returns the trim that the options ask for. Without LIMIT, an approximate trim removes at most 100
-// leaves of entries.
+// Returns the trim that the options ask for. Without LIMIT, an approximate trim is limited to as
+// many entries as fit in 100 leaves (stream nodes).
 StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
   constexpr int64_t kLeavesMax = 100;
   constexpr int64_t kEntriesOfUnlimitedLeaves = 10'000;
@@ -389,12 +393,12 @@ StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
   return trim;
 }
 
-// Computes the id of a new entry. Returns false if it would not be above `last`.
+// Computes the id of a new entry. Returns false if that id would not be greater than `last`.
 bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId* id) {
   *id = options.id;
   if (options.any_id) {
-    // Use the time of the log entry, which is the same on all nodes. If that is not after the last
-    // id, because the clock was set back or has not advanced, increment the last id instead.
+    // Use the time of the log entry, which is the same on all nodes. If the clock was set back or
+    // has not advanced since the last id, increment the last id instead.
     id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.access().ToUnixMs(ctx.now_ms()), 0));
     if (id->ms > last.ms) return true;
     *id = last;
@@ -427,8 +431,8 @@ bool XaddIgnoresGroups(Args args) {
   return !ParseXadd(parser).regards_groups();
 }
 
-// Adds an entry and trims the stream. Replicas are sent the exact remaining length, because an
-// approximate trim could remove different entries there.
+// Adds an entry and trims the stream. A trim is sent to replicas as the exact resulting length,
+// because an approximate trim could remove different entries on a replica.
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);
   RemoveExpiredRecords(ctx, *stream);
@@ -454,8 +458,8 @@ void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   ReportEvents(ctx, {'t', "xadd"}, {'t', stream->size() < untrimmed ? "xtrim" : ""});
 }
 
-// If the call repeats an IDMP message of its producer, replies with the id of the original entry
-// and returns true.
+// Detects an idempotent (IDMP) XADD whose producer has sent the same message before. In that case,
+// replies with the id of the original entry and returns true.
 bool AnswersDuplicate(Context& ctx, const Stream& stream, const AddArgs& options) {
   if (options.producer.empty() || !options.any_id) return false;
   const std::optional<StreamId> id = FindMessage(ctx, stream, options.producer, options.message);
@@ -568,7 +572,8 @@ DeleteArgs ParseDeleteArgs(ArgParser& parser) {
 // The reply for one id.
 enum class DeleteResult : int8_t { kNotFound = -1, kDeleted = 1, kStillReferenced = 2 };
 
-// Decides what XDELEX or XACKDEL does with each id. The stream must not change meanwhile.
+// Decides what XDELEX or XACKDEL does with each id. The stream must not change while the planner is
+// in use.
 class DeletePlanner {
  public:
   // `acknowledging` is the group of XACKDEL, and null for XDELEX.
@@ -776,8 +781,8 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
-    // Redis before 8.6 lacks XCFGSET and XIDMPRECORD, so their handlers note no effects, and
-    // replicas get nothing.
+    // Nothing is sent to replicas for XCFGSET and XIDMPRECORD, because Redis before 8.6 lacks these
+    // commands. Their handlers therefore record no effects.
     Spec("xcfgset", Xcfgset, -2, kWrite | kFast, kUpdatesKey,
          {"key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]", "8.6.0",
           "O(N) where N is the number of remembered messages",

@@ -25,7 +25,7 @@ constexpr size_t kMaxIdChars = 127;
 constexpr std::string_view kNoIdBefore = "ERR invalid end ID for the interval";
 constexpr std::string_view kNoIdAfter = "ERR invalid start ID for the interval";
 
-// Parses one end of an interval.
+// Parses the start or end of an id range.
 bool EndArg(Context& ctx, std::string_view text, uint64_t missing_seq, StreamId* id,
             bool* excluded) {
   *excluded = text.size() > 1 && text[0] == '(';

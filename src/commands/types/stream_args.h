@@ -1,5 +1,5 @@
-// Arguments, replies and effects that the stream commands share. A function that takes a Context
-// and returns bool has replied with an error if it returns false.
+// Argument parsing, replies and replica effects shared by the stream commands. If a function here
+// takes a Context and returns false, it has already replied with an error.
 #pragma once
 
 #include <cstdint>
@@ -21,27 +21,27 @@ inline constexpr std::string_view kInvalidStreamId =
     "ERR Invalid stream ID specified as stream command argument";
 
 struct StreamIdForm {
-  uint64_t missing_seq = 0;  // The sequence number of an id without one.
+  uint64_t missing_seq = 0;  // The sequence number to use if the id has none.
   bool may_be_end = false;   // Accepts "-" and "+" for the lowest and the highest id.
-  bool* any_seq = nullptr;   // If not null, accepts "ms-*" and sets the flag for it.
+  bool* any_seq = nullptr;   // If not null, "ms-*" is accepted, and sets *any_seq.
 };
 // Parses "ms-seq" or "ms". Like Redis, accepts spaces and leading zeros.
 bool ParseStreamId(std::string_view text, keyspace::StreamId* id, StreamIdForm form = {});
 keyspace::StreamId NextStreamId(ArgParser& parser, StreamIdForm form = {});
 bool StreamIdArg(Context& ctx, std::string_view text, keyspace::StreamId* id);
-// Parses the ends of an interval. A leading "(" excludes an end.
+// Parses the start and end of an id range. A leading "(" makes that bound exclusive.
 bool StreamIntervalArg(Context& ctx, std::string_view from, std::string_view to,
                        keyspace::StreamRange* range);
 bool StreamStartArg(Context& ctx, std::string_view from, keyspace::StreamId* start);
 
 void ReplyStreamId(resp::ReplyWriter& reply, keyspace::StreamId id);
 std::string StreamIdText(keyspace::StreamId id);
-// Replies with the id and an array of the entry's fields and values. The caller writes `extra`
-// further elements.
+// Replies with an entry: its id, and an array of its fields and values. The reply's header counts
+// `extra` additional elements, which the caller must write next.
 void ReplyStreamEntry(resp::ReplyWriter& reply, const keyspace::StreamEntry& entry,
                       size_t extra = 0);
-// Replies with an array of entries, deferring the reply if it is large. On false the handler must
-// return, and the read runs again on a worker.
+// Replies with an array of entries, deferring the reply if it is large. If this returns false, the
+// handler must return at once, and the command will run again on a worker.
 [[nodiscard]] bool ReplyStreamRange(Context& ctx, const keyspace::StreamEntries& entries,
                                     const keyspace::StreamRange& range);
 
@@ -58,13 +58,14 @@ struct SeenConsumer {
   keyspace::StreamConsumer& consumer;
   bool created;
 };
-// Finds or creates the consumer that a command reads or claims for, and marks it as seen now.
+// Finds or creates the consumer on whose behalf a command reads or claims entries, and sets its
+// seen time to now.
 SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string_view name);
 
-// Tells Redis replicas up to which id the group has read.
+// Records a command that sends the group's last delivered id to Redis replicas.
 void NoteGroupPosition(const Context& ctx, std::string_view key,
                        const keyspace::StreamGroup& group);
-// Tells Redis replicas that the consumer exists, and that these entries are now pending for it.
+// Records the commands that create the consumer on Redis replicas and make `ids` pending for it.
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
                  const SeenConsumer& seen, std::span<const keyspace::StreamId> ids);
 
@@ -78,7 +79,7 @@ inline void CountDelivery(keyspace::PendingEntry& entry) {
 inline int64_t ShownUnixMs(const Context& ctx, int64_t at_ms) {
   return ctx.db.access().ToUnixMs(at_ms);
 }
-// Returns the milliseconds since a time of the replicated clock.
+// Returns the milliseconds elapsed since `since_ms`, a time on the replicated clock.
 inline int64_t ShownIdleMs(const Context& ctx, int64_t since_ms) {
   return std::max<int64_t>(ctx.display_ms() - since_ms, 0);
 }

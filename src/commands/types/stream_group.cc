@@ -51,8 +51,8 @@ bool ParseGroupOptions(Context& ctx, bool creates, GroupOptions* options) {
   return parser.Check(ctx);
 }
 
-// Finds the stream of an XGROUP command. Returns false after replying with an error if it is
-// missing.
+// Finds the stream that an XGROUP command names. Returns false after replying with an error if the
+// stream does not exist.
 bool FindStream(Context& ctx, const Stream** stream) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[2], Type::kStream, &object)) return false;
@@ -66,8 +66,8 @@ bool FindStream(Context& ctx, const Stream** stream) {
   return true;
 }
 
-// Finds the group of an XGROUP command. Returns false after replying with an error if it is
-// missing.
+// Finds the consumer group that an XGROUP command names. Returns false after replying with an error
+// if the group does not exist.
 bool FindGroup(Context& ctx, const StreamGroup** group) {
   const Stream* stream = nullptr;
   if (!FindStream(ctx, &stream)) return false;
@@ -182,8 +182,8 @@ void Xack(Context& ctx) {
 
 // --- XNACK ---
 
-// The effect of XNACK on an entry's delivery count: kSilent decrements it, kFail keeps it, kFatal
-// sets kDeliveriesMax.
+// How XNACK changes an entry's delivery count: kSilent decrements it, kFail leaves it unchanged,
+// and kFatal sets it to kDeliveriesMax.
 enum class NackMode : uint8_t { kSilent, kFail, kFatal };
 
 struct NackArgs {
@@ -243,8 +243,9 @@ void Xnack(Context& ctx) {
       Spend(ctx.budget, CostOfPending({}, group.pending().Find(id) == nullptr));
       PendingEntry& entry = group.Release(id);
       entry.deliveries = DeliveriesAfter(nack, entry.deliveries);
-      // A replica may lack XNACK, so send an XCLAIM for a consumer with an empty name. Skip a
-      // deleted entry, because XCLAIM would acknowledge it.
+      // Replicas may not support XNACK, so send them an XCLAIM for a consumer with an empty name.
+      // Skip entries that were deleted from the stream, because XCLAIM would remove them from the
+      // pending list.
       if (!WantsEffects(ctx) || StreamLookup(*stream).Find(id) == nullptr) continue;
       NoteEffect(ctx, "xclaim", ctx.args[1], group.name, "", "0", StreamIdText(id), "TIME", "0",
                  "RETRYCOUNT", std::to_string(entry.deliveries), "FORCE", "JUSTID");
@@ -289,8 +290,8 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
       parser.Reject("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(parser.Peek())) + "'");
     }
   }
-  // Replace an invalid time by now, rather than fail: a client's clock may be ahead of the
-  // cluster's.
+  // If the delivery time is negative or in the future, use the current time instead of failing. The
+  // client's clock may simply be ahead of the cluster's.
   if (claim->delivered_ms < 0 || claim->delivered_ms > now_ms) claim->delivered_ms = now_ms;
   return parser.Check(ctx);
 }
@@ -531,7 +532,7 @@ void ReplyNumber(ReplyWriter& reply, std::string_view name, int64_t number) {
   reply.Integer(number);
 }
 
-// Replies with entries-read and lag, each null if it is unknown.
+// Replies with the group's entries-read and lag fields. A value that is unknown is sent as null.
 void ReplyProgress(ReplyWriter& reply, const Stream& stream, const StreamGroup& group) {
   const auto reply_known = [&](std::string_view name, std::optional<int64_t> number) {
     reply.Bulk(name);
@@ -661,8 +662,8 @@ void ReplyProducers(ReplyWriter& reply, const keyspace::StreamProducers& produce
   ReplyNumber(reply, "iids-duplicates", static_cast<int64_t>(producers.duplicates));
 }
 
-// Implements XINFO STREAM. Replies as Valkey does, and adds the fields of Redis 8 only if the
-// stream uses its features.
+// Implements XINFO STREAM. Replies as Valkey does, and adds Redis 8's extra fields only if the
+// stream uses Redis 8 features.
 void InfoStream(Context& ctx) {
   const Stream* found = nullptr;
   if (!FindStreamToDescribe(ctx, &found)) return;

@@ -1,8 +1,9 @@
-// XREAD and XREADGROUP. The handlers never wait (core/blocking.h).
+// XREAD and XREADGROUP. The handlers themselves never wait; core/blocking.h explains how BLOCK
+// works.
 //
-// XREADGROUP CLAIM first takes over released and idle entries, and then reads new ones. It finds
-// the idle ones by scanning the group's pending entries. An index by delivery time would make that
-// cheaper, but every XREADGROUP and XACK would have to maintain it.
+// XREADGROUP CLAIM first takes over entries that are idle or were released by XNACK, and then reads
+// new entries. It finds the idle ones by scanning the group's pending entries. An index by delivery
+// time would make that cheaper, but every XREADGROUP and XACK would have to maintain the index.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -37,8 +38,8 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
-// An XREADGROUP that finds no entries still has to update its consumer's seen time. It goes into
-// the log for that at most once per this period.
+// An XREADGROUP that finds no entries still has to update its consumer's seen time, which takes a
+// log entry. To limit the cost, the time is updated at most once per this interval.
 constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
@@ -75,8 +76,8 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
-  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, even
-  // in Blocking::ready, which no budget limits.
+  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, and in
+  // Blocking::ready there is no budget to limit that work.
   if (read->claim_idle_ms) {
     const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
                                                                     read->keys.end());
@@ -84,7 +85,7 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   }
 }
 
-// Parses all arguments. Finds the keys even after an option with a wrong value.
+// Parses all arguments. The keys are found even if an earlier option has an invalid value.
 ReadArgs ParseRead(Args args, bool grouped) {
   ReadArgs read = {.grouped = grouped};
   ArgParser parser(args, 1);
@@ -140,7 +141,8 @@ std::optional<int64_t> BlockMs(Args args) {
   return read.error.empty() ? read.block_ms : std::nullopt;
 }
 
-// Sets *id to the id after which "$" or "+" starts reading. Returns false for any other text.
+// Resolves the special ids "$" and "+": sets *id to the id after which reading starts. Returns
+// false for any other text.
 bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
@@ -150,8 +152,8 @@ bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   return true;
 }
 
-// Finds the id after which the i-th stream is read. Returns the text of an error, or an empty
-// string.
+// Sets *id to the id after which to start reading the i-th stream. Returns an error message, or an
+// empty string on success.
 std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, StreamId* id) {
   if (object != nullptr && object->type() != keyspace::Type::kStream)
     return std::string(kWrongType);
@@ -180,15 +182,16 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
   return ParseStreamId(read.ids[i], id) ? std::string() : std::string(kInvalidStreamId);
 }
 
-// Returns the time since the entry's last delivery. As in Redis, an entry released by XNACK is
-// idle since the Unix epoch.
+// Returns the time since the entry's last delivery. As in Redis, an entry released by XNACK counts
+// as having been idle since the Unix epoch.
 int64_t IdleMs(const Db& db, const PendingEntry& entry) {
   if (entry.released()) return db.access().ToUnixMs(db.display_ms());
   return std::max<int64_t>(db.display_ms() - entry.delivered_ms, 0);
 }
 
-// Visits the entries that CLAIM may take until `visit` returns false: the released ones in order of
-// release, and then the idle ones by id. Skips entries that were deleted from the stream.
+// Visits the entries that CLAIM may take, until `visit` returns false. Entries released by XNACK
+// come first, in order of release, followed by idle entries in id order. Skips entries that were
+// deleted from the stream.
 void VisitClaimable(const ReadArgs& read, const Db& db, const Stream& stream,
                     FunctionRef<bool(const PendingEntry&)> visit) {
   if (!read.claim_idle_ms) return;
@@ -215,7 +218,8 @@ bool HasUndelivered(const Stream& stream, const StreamGroup& group) {
 // Returns true if the reply of XREAD or XREADGROUP will include this stream.
 bool HasEntries(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
   if (!read.grouped) return stream.size() > 0 && stream.last_entry() > after;
-  if (after != kUndelivered) return true;  // A history read is answered even if it is empty.
+  // A read of the consumer's pending entries always includes the stream, even if there are none.
+  if (after != kUndelivered) return true;
   if (HasUndelivered(stream, *stream.FindGroup(read.group))) return true;
   bool claimable = false;
   VisitClaimable(read, db, stream, [&](const PendingEntry&) {
@@ -225,8 +229,8 @@ bool HasEntries(const ReadArgs& read, const Db& db, const Stream& stream, Stream
   return claimable;
 }
 
-// Returns true if the call must run: to return entries, to create its consumer, or to note that the
-// consumer is alive.
+// Returns true if the call has something to do: return entries, create its consumer, or update the
+// consumer's seen time.
 bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
   if (HasEntries(read, db, stream, after)) return true;
   if (!read.grouped) return false;
@@ -257,9 +261,10 @@ struct ClaimedEntry {
 // The reply for one stream.
 struct StreamResult {
   bool any = false;
-  std::vector<ClaimedEntry> claimed = {};  // Listed before the range.
+  std::vector<ClaimedEntry> claimed = {};  // Comes before the range in the reply.
   StreamRange range = {.limit = 0};
-  std::optional<std::vector<StreamId>> history = {};  // Pending entries, in place of the range.
+  // If set, the reply lists these pending entries instead of the range.
+  std::optional<std::vector<StreamId>> history = {};
 };
 
 // --- XREADGROUP ---
@@ -314,7 +319,7 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
   return range;
 }
 
-// Redelivers the consumer's pending entries after an id.
+// Redelivers the consumer's pending entries whose ids are greater than `after`.
 std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
                                    const Stream& stream, StreamId after, StreamGroup& group,
                                    const SeenConsumer& seen) {
@@ -377,8 +382,8 @@ void ReplyHistory(Context& ctx, const Stream& stream, const std::vector<StreamId
   }
 }
 
-// Replies for XREADGROUP CLAIM, which adds each entry's idle time and earlier delivery count.
-// Both are 0 for new entries.
+// Writes the reply to XREADGROUP CLAIM, in which each entry also has its idle time and previous
+// delivery count. Both numbers are 0 for new entries.
 void ReplyWithClaimed(Context& ctx, const Stream& stream, const StreamResult& found) {
   const auto reply = [&](const StreamEntry& entry, const ClaimedEntry& before) {
     ReplyStreamEntry(ctx.reply, entry, 2);
@@ -401,7 +406,8 @@ StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId a
   return {.any = true, .range = range};
 }
 
-// Finds the id after which each stream is read. Returns false after replying with an error.
+// Finds, for each stream, the id after which to start reading. Returns false after replying with an
+// error.
 bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   std::string error = read.error;
   ids->resize(read.keys.size());
@@ -412,8 +418,8 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// NoOp::answer for XREADGROUP. Answers a call that has nothing to do without the log, so that an
-// idle consumer's polling costs at most one log entry a second.
+// NoOp::answer for XREADGROUP. If the call has nothing to do, answers it without writing to the
+// log. As a result, polling by an idle consumer costs at most one log entry per second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
@@ -431,7 +437,7 @@ void Read(Context& ctx) {
   std::vector<StreamId> ids;
   if (!FindIds(ctx, read, &ids)) return;
 
-  // If a key is given twice, the second read gets what the first one left.
+  // If a key is given twice, the second read gets only the entries that the first did not take.
   std::vector<StreamResult> found(ids.size());
   size_t count = 0;
   for (size_t i = 0; i < ids.size(); ++i) {
@@ -462,9 +468,9 @@ size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
 
-// Clients that block on a group wait in one of two queues, because only those with CLAIM can take
-// an entry that XNACK has released. The name of a queue is one of these bytes, followed by the
-// group's name.
+// Clients blocked on a group wait in one of two queues, depending on whether they use CLAIM,
+// because only CLAIM can take an entry released by XNACK. A queue's name is one of these prefix
+// bytes followed by the group's name.
 constexpr char kClaimingQueue = 'c';
 constexpr char kPlainQueue = 'p';
 
@@ -484,14 +490,16 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
   return offers_released || HasUndelivered(stream, *group) ? 1 : 0;
 }
 
-// Returns the time until the next entry can become idle enough for CLAIM, or 0 without CLAIM.
+// Returns how long a blocked XREADGROUP CLAIM should wait before checking again for entries that
+// have become idle enough to claim. Returns 0 if the call has no CLAIM.
 int64_t MsUntilClaimable(Args args, const Db& db) {
   // Each check scans all pending entries, so check less often when there are more of them.
   constexpr int64_t kScannedPerMs = 20;
   int64_t interval_ms = 100;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (!read.claim_idle_ms || !read.error.empty()) return 0;
-  int64_t wait_ms = *read.claim_idle_ms;  // For entries that are delivered from now on.
+  // An entry that is delivered from now on needs at least this long to become claimable.
+  int64_t wait_ms = *read.claim_idle_ms;
   for (const std::string_view key : read.keys) {
     const Object* const object = db.FindNoTouch(key);
     if (object == nullptr || object->type() != keyspace::Type::kStream) continue;
@@ -511,8 +519,8 @@ uint64_t LastId(const Object& stream) {
   return id.ms * 0x9e3779b97f4a7c15ULL + id.seq;
 }
 
-// Replaces each "$" of XREAD by the stream's current last id, so that retries wait for entries
-// after that same id.
+// Replaces each "$" in an XREAD call with the stream's current last id, so that every retry of the
+// blocked call waits for entries after that same id.
 std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   std::vector<std::string> concrete(args.begin(), args.end());
   const ReadArgs read = ParseRead(args, /*grouped=*/false);

@@ -54,7 +54,8 @@ void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_
   }
 }
 
-// IFEQ, IFNE, IFDEQ or IFDNE, which compare a key's string with the next argument.
+// The option IFEQ, IFNE, IFDEQ or IFDNE, which compares the stored string or its digest with the
+// option's argument.
 struct Comparison {
   bool wants_equal = true;
   bool of_digest = false;
@@ -73,7 +74,8 @@ constexpr size_t kDigestDigits = 16;
 // Returns the XXH3 hash of a string in hexadecimal digits, as Redis computes it.
 std::string DigestOf(std::string_view bytes) { return fmt::format("{:016x}", Hash64(bytes, 0)); }
 
-// Returns whether the string meets the comparison, or nullopt after replying with an error.
+// Returns whether the string in `object` satisfies the comparison with `operand`. Returns nullopt
+// after replying with an error.
 std::optional<bool> Meets(Context& ctx, const Object& object, Comparison comparison,
                           std::string_view operand) {
   keyspace::StringScratch scratch;
@@ -96,13 +98,13 @@ enum class OptionsOf : uint8_t { kSet, kMsetex, kGetex };
 struct ValueOptions {
   std::optional<bool> must_exist;  // NX, XX
   bool get = false;
-  ExpiryOption expiry;  // Its keyword is PERSIST for GETEX, and otherwise KEEPTTL.
+  ExpiryOption expiry;  // An expiry time, or else PERSIST (for GETEX) or KEEPTTL.
   std::optional<Comparison> comparison;
   std::string_view operand;  // The argument of IFEQ, IFNE, IFDEQ or IFDNE.
 };
 
-// Parses the options of `command`. Continues after an error, because ACL must see GET even in a
-// malformed call.
+// Parses the options of `command`. Continues after an error, because the ACL check must detect the
+// GET option even in a malformed call.
 ValueOptions ParseValueOptions(ArgParser& parser, OptionsOf command) {
   static constexpr Keyword<bool> kConditions[] = {{"nx", false}, {"xx", true}};
   const bool is_set = command == OptionsOf::kSet;
@@ -130,7 +132,8 @@ ValueOptions SetOptions(Args args) {
   return ParseValueOptions(parser, OptionsOf::kSet);
 }
 
-// Converts the time of an expiry option. Leaves *at_ms unchanged if there is none.
+// Converts the time argument of an expiry option and stores it in *at_ms. Leaves *at_ms unchanged
+// if the option has no time.
 bool ExpiryArg(Context& ctx, const ExpiryOption& expiry, std::string_view name, int64_t* at_ms) {
   return !expiry.unit ||
          ExpireArg(ctx, expiry.time, *expiry.unit, /*positive_only=*/true, name, at_ms);
@@ -185,8 +188,8 @@ void Set(Context& ctx) {
 
 bool HasCondition(Args args) { return args.size() > 3 && SetOptions(args).must_exist.has_value(); }
 
-// Returns false for IFDEQ and IFDNE, which hash the whole stored string and so are too slow for a
-// net loop.
+// Returns false if the SET has the option IFDEQ or IFDNE. These hash the whole stored string, which
+// is too slow for a net loop.
 bool SetNeedsNoDigest(Args args) {
   return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
@@ -202,15 +205,16 @@ uint16_t KeyFlagsOfSet(Args args) {
   return gets ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
 }
 
-// Sends replicas the resulting string if SET has an expiry, which must become absolute, or a
-// comparison such as IFEQ, which they may not know.
+// Forwards a SET to replicas. Sends the resulting string instead if the call has an expiry (which
+// must be made absolute) or a comparison such as IFEQ (which replicas may not support).
 void EffectOfSet(const AppliedCommand& done, EffectWriter& out) {
   const ValueOptions options = SetOptions(done.args());
   const bool translated = options.expiry.unit || options.comparison;
   translated ? effects::Strings(done, out) : effects::AsSent(done, out);
 }
 
-// NoOp::answer for SET whose NX or XX condition fails, as when a client polls a lock that is taken.
+// NoOp::answer for a SET whose NX or XX condition fails, as when a client polls for a lock that
+// another client holds.
 bool StoresNothing(Context& ctx) {
   ValueOptions options;
   int64_t at_ms = kNoExpiry;
@@ -262,7 +266,8 @@ void Getdel(Context& ctx) {
   if (ReplyGet(ctx, ctx.args[1], &object) && object != nullptr) ctx.db.Delete(ctx.args[1]);
 }
 
-// Deletes the string at args[1] if it meets the comparison with the last argument.
+// Deletes the string at args[1] if it satisfies `comparison`, whose operand is the call's last
+// argument.
 void DeleteIf(Context& ctx, const Object& object, Comparison comparison) {
   if (const std::optional<bool> meets = Meets(ctx, object, comparison, ctx.args.back())) {
     if (*meets) ctx.db.Delete(ctx.args[1]);
@@ -394,7 +399,8 @@ bool FindMsetexKeys(Args args, std::vector<int>* positions) {
   return parser.ok();
 }
 
-// Returns the growth of SET: the new value, minus the old one that it frees.
+// Returns the memory growth of a SET: the size of the new value, minus that of the value it
+// replaces.
 uint64_t GrowthOfSet(Args args, const keyspace::Db* db) {
   const uint64_t added = GrowthOfArgs(args);
   const Object* const old = db == nullptr ? nullptr : db->FindNoTouch(args[1]);
@@ -433,8 +439,8 @@ void Getrange(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Bulk("");
   const auto length = static_cast<int64_t>(StringLength(*object));
-  // Clamp a negative index that reaches before the string to 0. Unlike in LRANGE, this also applies
-  // to `end`.
+  // If a negative index points before the start of the string, clamp it to 0. Unlike in LRANGE,
+  // this applies to `end` too.
   if (start < 0) start = std::max<int64_t>(start + length, 0);
   if (end < 0) end = std::max<int64_t>(end + length, 0);
   end = std::min(end, length - 1);
@@ -540,8 +546,8 @@ void Incrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Sends replicas the resulting value instead of INCRBYFLOAT, because their floating-point
-// arithmetic may differ.
+// Sends replicas the resulting value instead of INCRBYFLOAT, because a replica's floating-point
+// arithmetic may differ from Kiwi's.
 void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   StringScratch scratch;
   out.Add({"set", done.key(), StringBytes(*done.object(), scratch), "KEEPTTL"});
@@ -552,8 +558,8 @@ constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- INCREX ---
 
-// The arithmetic of INCREX BYINT. It uses 128 bits, so a sum that overflows int64_t is just a
-// result out of bounds.
+// The arithmetic of INCREX BYINT. It uses 128 bits, so that a sum that would overflow int64_t can
+// be treated like any other out-of-bounds result.
 struct IntegerCounter {
   using Number = __int128;
   static constexpr std::string_view kMalformed = " is not an integer or out of range";
@@ -600,12 +606,12 @@ struct IncrexOptions {
   std::optional<std::string_view> lower;
   std::optional<std::string_view> upper;
   bool saturates = false;
-  ExpiryOption expiry;        // Its keyword is PERSIST.
-  bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
+  ExpiryOption expiry;        // An expiry time, or PERSIST.
+  bool keeps_expiry = false;  // ENX: set the expiry only if the key has none.
 };
 
-// Parses `text`, or returns `otherwise` if it is absent. `name` names the argument in the error
-// message.
+// Parses `text` as a number, or returns `otherwise` if `text` is absent. `name` identifies the
+// argument in the error message.
 template <typename Counter>
 typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::string_view> text,
                                      std::string_view name,
@@ -616,8 +622,8 @@ typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::strin
   return otherwise;
 }
 
-// Parses the options of INCREX, none of which may repeat. LBOUND and UBOUND stay text, because a
-// later BYFLOAT decides their type.
+// Parses the options of INCREX, none of which may be repeated. LBOUND and UBOUND are kept as text,
+// because their type depends on BYFLOAT, which may come later.
 IncrexOptions ParseIncrex(ArgParser& parser) {
   IncrexOptions options;
   const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
@@ -712,8 +718,8 @@ void Increx(Context& ctx) {
 // keeps only two of its rows. Walking back from the end needs just one bit for each cell: whether
 // the path went up or left.
 
-// The maximum number of table cells that LCS computes under the stripe locks. A deferred LCS pauses
-// each time it has computed this many.
+// The maximum number of dynamic programming table cells that LCS computes while it holds stripe
+// locks. A deferred LCS pauses each time it has computed this many cells.
 constexpr size_t kCellsAtOnce = 64 << 10;
 
 // A run of bytes that both strings share. The positions are inclusive.
@@ -725,8 +731,8 @@ struct Match {
 
 class Subsequence {
  public:
-  // Computes the table, and calls `pause` after every kCellsAtOnce cells. `trace` records the
-  // path, which Walk requires.
+  // Fills in the dynamic programming table, and calls `pause` after every kCellsAtOnce cells.
+  // `trace` must be true if Walk will be called, so that the path through the table is recorded.
   Subsequence(std::string_view a, std::string_view b, bool trace, FunctionRef<void()> pause)
       : a_(a), b_(b) {
     std::vector<uint32_t> above(b.size() + 1, 0);
@@ -807,9 +813,9 @@ bool ParseLcsOptions(Context& ctx, LcsOptions* options) {
   return parser.Check(ctx);
 }
 
-// Returns false after replying with an error if Redis would refuse the LCS: its table, at four
-// bytes a cell, must not exceed proto-max-bulk-len. Kiwi needs less memory, but keeps that limit
-// because it also bounds the time.
+// Enforces Redis's limit on LCS: the table, at four bytes per cell, must not exceed
+// proto-max-bulk-len. Returns false after replying with an error if it does. Kiwi needs less memory
+// than that, but keeps the limit because it also bounds the running time.
 bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
   const auto cells = static_cast<unsigned __int128>(a_size + 1) * (b_size + 1);
   if (cells * 4 <= static_cast<unsigned __int128>(MaxStringBytes(ctx))) return true;

@@ -39,12 +39,13 @@ using resp::ReplyWriter;
 
 enum class RangeKind : uint8_t { kRank, kScore, kLex };
 
-// A range of ranks, scores or members, as two arguments give it.
+// A range of ranks, scores or members, parsed from two command arguments.
 class RangeSpec {
  public:
   // Returns false after replying with an error.
   bool Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high);
-  // Returns the ranks that the range selects. With `reverse`, given ranks count from the end.
+  // Returns the ranks in `set` that the range selects. If `reverse` is true, rank arguments count
+  // from the end.
   RankRange In(const ZsetReader& set, bool reverse) const;
 
  private:
@@ -115,8 +116,8 @@ RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
   const auto count_below = [&](const Bound& bound, bool and_equal) {
     if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
     if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
-    // Do a binary search by rank instead of descending the tree. If scores differ, members are not
-    // in lexical order, and the result of a descent would depend on the tree's layout.
+    // Do a binary search by rank instead of descending the tree. If the scores differ, the members
+    // are not in lexical order, and the result of a descent would depend on the tree's shape.
     size_t begin = 0;
     size_t end = set.size();
     while (begin < end) {
@@ -231,8 +232,8 @@ bool ZaddChangesNothing(Context& ctx) {
   return !ZaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// NoOp::possible for ZADD: returns true if the call has an option. A plain ZADD is too rarely a
-// no-op to check.
+// NoOp::possible for ZADD: returns true if the call has any option, such as NX. A plain ZADD is so
+// rarely a no-op that checking it is not worthwhile.
 bool HasOption(Args args) {
   ArgParser parser(args, 2);
   ParseAddOptions(parser);
@@ -291,7 +292,8 @@ constexpr PopEnds kZsetEnds = {{"min", false}, {"max", true}};
 
 std::string_view ZpopName(bool greatest) { return greatest ? "zpopmax" : "zpopmin"; }
 
-// Removes up to `count` members from one end and replies with each, in pairs or flat.
+// Pops up to `count` members from one end, and replies with each member and its score: as a nested
+// pair if `pairs` is true, and otherwise as two consecutive elements.
 void PopMembers(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
   const ZsetReader set(*ctx.db.FindNoTouch(key));
   const size_t popped = std::min(count, set.size());
@@ -334,7 +336,7 @@ void Bzpop(Context& ctx) {
   ctx.reply.NullArray();
 }
 
-// Runs ZMPOP with the arguments from args[first] on.
+// Implements ZMPOP, whose arguments start at args[first].
 void PopFromFirst(Context& ctx, size_t first) {
   ArgParser parser(ctx.args, first);
   const PopRequest request = ParsePopRequest(parser, kZsetEnds);
@@ -513,7 +515,8 @@ void Zscan(Context& ctx) {
   if (!may_defer || !options.match.slow()) return scan.End(next);
   scan.TakeBack();
   if (!ctx.deferred->Accepts()) return;
-  // Copy the members, and match the slow pattern after the locks are released.
+  // The MATCH pattern is slow, so copy the members now and match them after the stripe locks are
+  // released.
   std::vector<std::pair<std::string, double>> items;
   set.Scan(options.cursor, count,
            [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
@@ -538,11 +541,12 @@ struct RangeOptions {
   int64_t count = -1;
 };
 
-// Says whether options such as REV and BYSCORE select the order and kind of a range (ZRANGE), or
-// the command's name implies both (ZREVRANGEBYSCORE).
+// How a command selects the order and kind of its range: by options such as REV and BYSCORE
+// (ZRANGE), or implicitly by its name (ZREVRANGEBYSCORE).
 enum class Choice : uint8_t { kArguments, kImplied };
 
-// Adds the parsed options to those that the command implies.
+// Parses the range options and adds them to `options`, which holds those implied by the command's
+// name.
 RangeOptions ParseRangeOptions(ArgParser& parser, Choice choice, bool may_have_scores,
                                RangeOptions options = {}) {
   static constexpr Keyword<RangeKind> kKinds[] = {{"byscore", RangeKind::kScore},
@@ -571,7 +575,8 @@ RangeOptions ParseRangeOptions(ArgParser& parser, Choice choice, bool may_have_s
   return options;
 }
 
-// Returns true if a read names few ranks or has a small LIMIT.
+// Returns true if a range read is sure to return few members, because it has a short rank range or
+// a small LIMIT.
 template <Choice kChoice, RangeKind kKind = RangeKind::kRank>
 bool AsksForFewMembers(Args args) {
   ArgParser parser(args, 4);
@@ -581,7 +586,7 @@ bool AsksForFewMembers(Args args) {
   return options.count > 0 && std::cmp_less_equal(options.count, kShortCount);
 }
 
-// Applies LIMIT, which counts from the end of a reversed range.
+// Applies LIMIT to `range`. If the order is reversed, the offset counts from the end of the range.
 RankRange Limited(RankRange range, const RangeOptions& options) {
   if (!options.limited) return range;
   const auto size = static_cast<int64_t>(range.size());
@@ -593,8 +598,8 @@ RankRange Limited(RankRange range, const RangeOptions& options) {
   return {range.begin + offset, range.begin + offset + count};
 }
 
-// Finds the ranks that the bounds args[at] and args[at + 1] select. Sets *object to null if the key
-// is missing. Returns false after replying with an error.
+// Sets *range to the ranks selected by the bounds in args[at] and args[at + 1]. Sets *object to
+// null if the key is missing. Returns false after replying with an error.
 bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions& options,
                const Object** object, RankRange* range) {
   // In a reversed range of scores or members, the maximum is the first argument.

@@ -35,7 +35,8 @@ struct AddOptions {
 // Adds the members to the sorted set at args[1] or updates their scores, and replies.
 void AddMembers(Context& ctx, const AddOptions& options,
                 std::span<const keyspace::ScoredMember> items);
-// If AddMembers would change nothing, writes its reply and returns true. For NoOp::answer.
+// A helper for NoOp::answer. If AddMembers would change nothing, writes the reply that it would
+// give and returns true.
 bool AddsNothing(Context& ctx, const AddOptions& options,
                  std::span<const keyspace::ScoredMember> items);
 
@@ -50,8 +51,8 @@ Cost CostOfMembers(const Items& items) {
   return cost;
 }
 
-// Replaces the key by a sorted set of `items`, and replies with their number. The items must not
-// point into the key's old value.
+// Stores `items` as a new sorted set at `key`, and replies with the number of items. The items must
+// not point into the key's old value.
 template <typename Items>
 void StoreMembers(Context& ctx, std::string_view key, const Items& items) {
   ctx.db.Delete(key);

@@ -1,5 +1,5 @@
-// Intersections, unions and differences of sorted sets. A plain set counts as one in which every
-// score is 1.
+// Intersections, unions and differences of sorted sets. A plain set is treated as a sorted set in
+// which every score is 1.
 #include <algorithm>
 #include <cmath>
 #include <optional>
@@ -24,7 +24,7 @@ using keyspace::ZsetReader;
 
 namespace {
 
-// Parses "numkeys key...". `command` is the name for the error text.
+// Parses "numkeys key...". `command` is the command name to use in error messages.
 Args NextNumberedKeys(ArgParser& parser, std::string_view command) {
   const int64_t count = parser.Int();
   if (count >= 1) return parser.Take(static_cast<uint64_t>(count));
@@ -38,7 +38,7 @@ enum class Aggregate : uint8_t { kSum, kMin, kMax, kCount };
 // One input of an operation: a set or a sorted set, with its weight.
 class Source {
  public:
-  // With `counts`, every member has the score 1, as in a plain set.
+  // If `counts` is true (AGGREGATE COUNT), every member has the score 1, as in a plain set.
   Source(const Object* object, double weight, bool counts = false)
       : weight_(weight), counts_(counts) {
     if (object == nullptr) return;
@@ -99,8 +99,9 @@ double AggregateScores(Aggregate how, double a, double b) {
   return std::isnan(sum) ? 0 : sum;  // Infinities of opposite signs.
 }
 
-// Computes the union, intersection or difference. For the first two, `sources` must be sorted by
-// size, because Redis adds scores in that order and floating-point sums depend on it.
+// Computes the union, intersection or difference. For a union or intersection, `sources` must be
+// sorted by size: Redis adds the scores in that order, and a floating-point sum depends on the
+// order.
 MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
                           const std::vector<Source>& sources) {
   MemberScores result;
@@ -191,8 +192,8 @@ bool FindSources(Context& ctx, ZsetOperation operation, Args keys, const Combine
   return true;
 }
 
-// Parses the arguments from numkeys at args[at] on, and computes the result. Returns false after
-// replying with an error.
+// Parses the arguments, starting with numkeys at args[at], and computes the result. Returns false
+// after replying with an error.
 bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
                  CombineOptions* options, MemberScores* result) {
   ArgParser parser(ctx.args, at);
@@ -238,7 +239,8 @@ void StoreZsetResult(Context& ctx) {
   StoreMembers(ctx, ctx.args[1], items);
 }
 
-// With AGGREGATE COUNT, sends replicas the resulting value, because they may not know that option.
+// If the call uses AGGREGATE COUNT, sends replicas the resulting value instead of the command,
+// because they may not support that option.
 void EffectOfCombining(const AppliedCommand& done, EffectWriter& out) {
   ArgParser parser(done.args(), 2);
   CombineOptions options;

@@ -27,10 +27,10 @@ inline constexpr int64_t kReconnectAtStopNs = 2'000'000'000;
 // Interval between a feed's progress lines.
 inline constexpr int64_t kFeedReportNs = 10'000'000'000;
 
-// The reason that the report gives for each write after a cutover.
+// The reason shown in the import report for a write that the source executed after the cutover.
 inline constexpr char kLateWrite[] = "the source executed it after the cutover";
-// Returns the kAborted error for a server whose writes cannot be listed. The message starts with
-// the server's address, followed by `what`.
+// Returns the kAborted error for a source server that may have taken writes which the import cannot
+// list. The message is the server's address, followed by `what`.
 inline Status WritesUnknown(const Address& server, const std::string& what) {
   return {StatusCode::kAborted,
           server.ToString() + " " + what +
@@ -45,18 +45,19 @@ inline Status SourceLost(const Status& why) {
                                     std::string(why.message())};
 }
 
-// The collaborators of a feed, which must outlive it.
+// The objects that a feed uses. They must outlive the feed.
 struct FeedContext {
   const ImportOptions* options = nullptr;
   const std::atomic<bool>* stop = nullptr;
   SourceServer* server = nullptr;
-  size_t index = 0;  // The position of `server` in the source.
+  size_t index = 0;  // The index of `server` among the source's servers.
   ImportTarget* target = nullptr;
-  Replayer* replayer = nullptr;  // For this feed alone.
+  Replayer* replayer = nullptr;  // Not shared with other feeds.
   ImportReport* report = nullptr;
   Clock* clock = nullptr;
   bool lists_libraries = false;  // The source answered FUNCTION LIST at the start.
-  shards::SlotSet slots = shards::SlotSet::All();  // For a replica feed; see ReadServedSlots.
+  // The slots that `server` serves (see ReadServedSlots). Used by the replica feed.
+  shards::SlotSet slots = shards::SlotSet::All();
   // Prefix of progress lines. Empty unless several feeds share the target.
   std::string label = {};
   std::string advice = {};  // Appended to the progress line while Feed::close() is true.
@@ -78,20 +79,22 @@ class Feed {
   virtual Status Step(int64_t wait_ms) = 0;
   // Forwards the changes that the feed knows of, and waits until Kiwi has executed them.
   virtual Status CatchUp() = 0;
-  // Works like CatchUp, but also searches for changes that the feed has not been told of, which may
-  // mean reading all keys. If the server takes no writes meanwhile, Kiwi then has all its data.
+  // Like CatchUp, but also searches for changes that the server has not announced, which may
+  // require reading all keys. If the server takes no writes during the call, Kiwi has all of the
+  // server's data afterwards.
   virtual Status CatchUpFully() = 0;
-  // Reports the writes since the last CatchUpFully instead of forwarding them. Returns kNetwork or
-  // kUnavailable if the list may be incomplete, and a later call may complete it. Only this method
-  // and KeepAlive may be called afterwards.
+  // Adds the server's writes since the last CatchUpFully to the import report, instead of
+  // forwarding them. Returns kNetwork or kUnavailable if some writes may have been missed that a
+  // later call could still find. After this call, only ReportLateWrites and KeepAlive may be
+  // called.
   virtual Status ReportLateWrites() = 0;
   // Keeps the server from dropping the feed's connection. Does not use the target.
   virtual void KeepAlive() = 0;
 
-  // Returns true if Kiwi is less than a second behind, as far as the feed can tell.
+  // Returns true if Kiwi lags the source by less than a second, as far as the feed can tell.
   virtual bool close() const = 0;
-  // Returns a counter that rises whenever the feed finds a write. Between two calls of
-  // CatchUpFully, it stays the same if keys have only expired.
+  // Returns a counter that increases whenever the feed finds a write. Key expiry alone does not
+  // change the counter between two calls of CatchUpFully.
   virtual uint64_t changes() const = 0;
 };
 

@@ -46,19 +46,19 @@ std::string RecordLine(const Member& member, const std::string& master_name = {}
   return member.address.ToString() + " " + member.identity.id + " " + master_name;
 }
 
-// Erases a server or Sentinel from the records of all cutovers, whichever of its addresses they
-// use.
+// Erases a server or Sentinel from the state files of all cutovers. Matches by id, because the
+// files may list it under different addresses.
 void Forget(StateFile* record, const std::string& id, const std::string& master_name = {}) {
   record->EraseEverywhere(kRecordPrefix, " " + id + " " + master_name);
 }
 
 bool IsSentinelLine(const std::string& line) { return !line.ends_with(' '); }
 
-// Waits until a Sentinel can return to `down_after_ms` without taking a running master for dead.
-// The Sentinel compares that setting with the age of its oldest unanswered PING, which may be as
-// old as the pause, and with the time for which the master has reported the role of a replica, as
-// it does while it replicates Kiwi. Any flag besides "master" shows another problem, such as a lost
-// connection or a failover.
+// Waits until the Sentinel's down-after-milliseconds can be lowered to `down_after_ms` without the
+// Sentinel declaring a running master down. The Sentinel compares that setting with two durations:
+// the age of its oldest unanswered PING, which may be as old as the pause, and how long the master
+// has been reporting itself as a replica, as it does while it replicates from Kiwi. Any flag
+// besides "master" indicates another problem, such as a lost connection or a failover.
 Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
                           uint64_t down_after_ms) {
   const auto begin = std::chrono::steady_clock::now();
@@ -76,7 +76,7 @@ Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
     const auto waited = std::chrono::steady_clock::now() - begin;
     if (waited > kPongPatience && flags.find("disconnected") != std::string::npos &&
         NobodyListens(AddressOfEntry(master))) {
-      return {};  // A master that has stopped needs the failover.
+      return {};  // The master has stopped, so let the Sentinel fail over.
     }
     if (waited > kRolePatience) {
       return {StatusCode::kUnavailable,
@@ -203,7 +203,7 @@ Status Sentinels::VisitAll(const Visitor& visit) {
   };
   Status first;
   std::map<std::string, int64_t> unreachable;
-  for (size_t next = 0; next < sentinels_.size();) {  // The list grows meanwhile.
+  for (size_t next = 0; next < sentinels_.size();) {  // `explore` may append to sentinels_.
     const Sentinel& sentinel = sentinels_[next++];
     const Status status = Visit(sentinel, explore);
     if (status.code() == StatusCode::kNetwork || status.code() == StatusCode::kMismatch) {
@@ -303,7 +303,7 @@ std::string MemberKey(const Member& member) {
 
 }  // namespace
 
-// Keeps one process paused. Any thread may call the methods.
+// Keeps one server process paused. Thread-safe.
 class SourceFence::Guard {
  public:
   // `address` identifies a process by its run_id, and `info` is that process's reply to INFO.
@@ -344,7 +344,7 @@ class SourceFence::Guard {
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
-  // These accessors return the state at the last renewal.
+  // These accessors return the server's state as of the last renewal of the pause.
   bool is_replica() const { return IsReplica(info()); }
   std::string info() const {
     const MutexLock lock(mu_);
@@ -360,7 +360,7 @@ class SourceFence::Guard {
   }
 
  private:
-  // A node of Kiwi never counts as a replica, because it takes writes in every role.
+  // A Kiwi node never counts as a replica, because followers accept writes too.
   bool IsReplica(const std::string& info) const {
     return !fence_->options_.is_kiwi && InfoField(info, "role") == "slave";
   }
@@ -441,7 +441,8 @@ class SourceFence::Guard {
   SourceServer server_ KIWI_GUARDED_BY(mu_);
   ServerState state_ KIWI_GUARDED_BY(mu_);
   std::string info_ KIWI_GUARDED_BY(mu_);
-  std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);  // Connection names, without the suffix.
+  // The connection names of the connected Sentinels, without the "-cmd" or "-pubsub" suffix.
+  std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);
   bool ending_ KIWI_GUARDED_BY(mu_) = false;
   std::thread thread_;
 };
@@ -521,8 +522,9 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
   return run_id;
 }
 
-// Returns the servers that the guarded server lists. Also records its own ids in run_ids_, so that
-// it is recognized even if other servers list it under a wrong address.
+// Returns the other servers that the guarded server lists. Also records the guarded server's own
+// node ids in run_ids_, so that it is recognized even if other servers list it under a wrong
+// address.
 Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {
@@ -573,7 +575,7 @@ Status SourceFence::AddNeighbours(Guard* guard) {
 Status SourceFence::Renew() {
   Status first;
   for (size_t begin = 0; begin < guards_.size();) {
-    // Pause the known servers before looking for new ones, which takes longer.
+    // Pause the known servers first, because discovering new ones is slower.
     const size_t end = guards_.size();
     for (size_t i = begin; i < end; ++i) {
       if (pause_ms_ != 0) {
@@ -605,8 +607,9 @@ Status SourceFence::Check() {
   return CheckSentinels();
 }
 
-// A kill at any point leaves a state that Undo reverts: no Sentinel can replace a master that has
-// the long pause, and a server is recorded before its guard's thread can send that pause.
+// The order of the steps ensures that Undo can recover if the process is killed at any point.
+// Failover is delayed first, so no Sentinel can replace a master during the 24-hour pause. Each
+// server is then recorded before its guard's thread can send that pause.
 Status SourceFence::Commit() {
   KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(true));
   for (const std::unique_ptr<Guard>& guard : guards_) record_.Add(guard->record_line());
@@ -644,8 +647,9 @@ Status SourceFence::Recall() {
   return first;
 }
 
-// Outside cluster mode, a cutover records only one replication tree, and a recorded server leaves
-// that tree only if it is promoted.
+// Returns true if the guarded server may be outside the surveyed replication tree. Without cluster
+// mode, a cutover records only one tree, so a recorded server can be outside it only after a
+// promotion.
 bool SourceFence::IsOutsider(const Guard& guard) const {
   if (surveyed_ids_.contains(guard.run_id())) return false;
   const std::string info = guard.info();
@@ -689,8 +693,8 @@ Status SourceFence::Undo() {
   return {StatusCode::kNetwork, "cannot reach the Sentinels that " + record_.path() + " lists"};
 }
 
-// The record can be stale. If there are Sentinels, it must be, because Check fails while a Sentinel
-// still has the failover delay of an earlier Commit.
+// The state file may be out of date. With Sentinels, ignore it: Check has passed, and would have
+// failed if a Sentinel still had the failover delay of an earlier Commit.
 bool SourceFence::HasEarlierCommit() const {
   return sentinels_.empty() &&
          std::ranges::any_of(guards_, [this](const std::unique_ptr<Guard>& guard) {

@@ -39,20 +39,22 @@ class Sentinels {
   // `record` is the file that lists the Sentinels changed by DelayFailover.
   Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report);
 
-  // Listens on `master` until `count` Sentinels are known. Each announces itself every two seconds
-  // unless the master is paused. Fails unless all that have announced themselves can be reached.
+  // Discovers Sentinels from their hello messages on `master`, until `count` are known. Each
+  // Sentinel publishes one every two seconds, unless the master is paused. Fails if a discovered
+  // Sentinel is unreachable.
   Status Find(const SourceAddress& master, size_t count);
-  // Adds a Sentinel that watches the master under this name, unless it is known.
+  // Adds a Sentinel that monitors the master as `master_name`. Ignores duplicates.
   void Add(const Member& member, const std::string& master_name);
   bool empty() const { return sentinels_.empty(); }
-  // Fails if a Sentinel reports a master other than the process `run_id`, has started a failover,
-  // or would start one during a pause. Warns of replicas whose run_id is not among `fenced`. With
-  // `delayed`, each Sentinel that answers must have the delay of DelayFailover.
+  // Fails if a Sentinel reports a master whose run id is not `run_id`, has started a failover, or
+  // would start one during a pause. Warns about replicas whose run id is not in `fenced`. If
+  // `delayed` is true, also fails if a reachable Sentinel lacks the 24-hour delay that
+  // DelayFailover adds.
   Status Check(const std::string& run_id, const std::set<std::string>& fenced, bool delayed);
-  // Adds 24 hours to down-after-milliseconds if `delay` is set, and otherwise subtracts them. This
-  // is idempotent, and a later run can undo it without knowing the old value. Subtracts only once
-  // the Sentinel sees a healthy master, or the master has stopped. Returns kUnavailable if neither
-  // happens within 15 seconds.
+  // Adds 24 hours to each Sentinel's down-after-milliseconds if `delay` is true, and otherwise
+  // removes that addition. This is idempotent, and a later run can undo it without knowing the old
+  // value. Before it removes the delay, it waits until the Sentinel sees a healthy master or the
+  // master has stopped, and returns kUnavailable if neither happens within 15 seconds.
   Status DelayFailover(bool delay);
 
  private:
@@ -68,12 +70,14 @@ class Sentinels {
 
   size_t CountProcesses() const;
   void NoteHello(const std::string& hello);
-  // Adds the other Sentinels that this one knows, and its other names for the master.
+  // Adds the other Sentinels that `sentinel` knows, and any other names under which it monitors the
+  // same master.
   Status AddPeers(const Sentinel& sentinel, client::Client* client, const client::Value& master);
   Status Visit(const Sentinel& sentinel, const Visitor& visit) const;
-  // Visits the known Sentinels and their peers. Warns of those that are unreachable, and fails if
-  // they reach the quorum, because they could start a failover when they return. Tries all, and
-  // returns the first error.
+  // Calls `visit` for each known Sentinel, and for the peers discovered on the way. Unreachable
+  // Sentinels cause a warning, or an error if there are enough of them to form a quorum, because
+  // they could start a failover when they come back. Continues after an error, and returns the
+  // first one.
   Status VisitAll(const Visitor& visit);
 
   client::ConnectOptions connect_;
@@ -91,58 +95,62 @@ class SourceFence {
  public:
   struct Options {
     bool is_kiwi = false;
-    bool whole_cluster = false;               // Includes all nodes of CLUSTER NODES.
+    bool whole_cluster = false;               // Also fence every node that CLUSTER NODES lists.
     const std::atomic<bool>* stop = nullptr;  // Once set, Hold's pause is not renewed.
   };
-  // A server's state at the last renewal.
+  // A server's state as of the last renewal of its pause.
   struct ServerState {
     Address address;
-    Status status = {};  // kMismatch: another process answers, which does not have the pause.
+    // kMismatch means that a different process, which is not paused, now answers at the address.
+    Status status = {};
     std::vector<std::string> clients = {};  // The addresses of applications that are connected.
-    // Writes since Commit. Counted only if the import does not read this server.
+    // The number of writes that the server has taken since Commit. Counted only for servers that
+    // the import does not read from.
     uint64_t changes = 0;
   };
 
-  // `named` is the source server on the command line. Its address determines the name of the file
-  // that records the paused servers.
+  // `named` is the source server given on the command line. The paused servers are recorded in a
+  // file whose name is derived from its address.
   SourceFence(const SourceAddress& named, const Options& options, ImportReport* report);
   ~SourceFence();
 
-  // Finds the servers, beginning with those that the import reads, and proves that each can be
-  // paused, without stopping any write. Call it again before Hold, because servers may have come,
-  // gone or restarted.
+  // Discovers all servers to be fenced, starting from `sources`, and checks that each can be
+  // paused, without blocking any write. Call it again just before Hold, because servers may have
+  // joined, left or restarted.
   Status Survey(std::deque<SourceServer>& sources);
-  // Adds replicas that their master may no longer list, and calls Renew. The next Survey forgets
-  // them.
+  // Adds `replicas` to the fence, even if their master no longer lists them, and calls Renew. The
+  // next Survey discards these additions.
   Status Include(const std::vector<SourceAddress>& replicas);
-  // Finds the Sentinels, and checks that their failover can be delayed. Takes a few seconds if some
-  // are new.
+  // Discovers the Sentinels, and checks that their failover can be delayed. Discovering new
+  // Sentinels takes a few seconds.
   Status SurveySentinels();
   // Pauses writes for kHoldMs, and keeps renewing that pause in the background.
   Status Hold();
-  // Renews the pause now, and extends it to new servers. Returns the first error, after trying all.
+  // Renews the pause now, and extends it to newly discovered servers. Continues after an error, and
+  // returns the first one.
   Status Renew();
   // Fails unless the pause is in force everywhere, and no failover has begun since Survey.
   Status Check();
   // Delays the Sentinels' failover by 24 hours, and pauses writes for the same time. After an
   // error, call Undo.
   Status Commit();
-  // Lets the pause of Hold expire.
+  // Stops renewing the pause that Hold started, so that it expires.
   void Release();
 
   // Extends a Survey of one shard to all nodes of its cluster.
   Status IncludeCluster();
-  // Adds the servers and Sentinels that the record lists. Returns the first error, after trying
-  // all.
+  // Adds the servers and Sentinels that an earlier Commit has recorded in the local state file.
+  // Continues after an error, and returns the first one.
   Status Recall();
   // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed
   // replication tree.
   bool HasOutsiders() const;
-  // Excludes the servers that HasOutsiders refers to from Undo, with a warning for each.
+  // Removes the servers that may be outside the surveyed replication tree, so that Undo does not
+  // unpause them. Prints a warning for each.
   void DropOutsiders();
-  // Undoes Commit, even that of an earlier run, on all known servers and Sentinels. Returns the
-  // first error, after trying all. Returns kBusy, and changes nothing, if another import by the
-  // same OS user keeps one of them paused.
+  // Reverts Commit on all known servers and Sentinels, even if an earlier run made that Commit.
+  // Continues after an error, and returns the first one. Returns kBusy, and changes nothing, if
+  // another running import by the same OS user is keeping one of the servers paused.
   Status Undo();
 
   // Returns true if a Commit on this machine has not been undone.
@@ -157,12 +165,13 @@ class SourceFence {
  private:
   class Guard;
 
-  // Adds a guard unless the server has one. Returns the server's run_id.
+  // Creates a Guard, which keeps the server paused, unless the server already has one. Returns the
+  // server's run_id.
   Result<std::string> AddGuard(const SourceAddress& address, bool streamed);
   Result<std::vector<Member>> Neighbours(Guard* guard);
   Status AddNeighbours(Guard* guard);
   Status CheckSentinels();
-  // Adds the guard or the Sentinel that a line of the record names.
+  // Adds the server or Sentinel named by one line of the state file.
   Status RecallLine(const std::string& line);
   bool IsOutsider(const Guard& guard) const;
 
@@ -170,7 +179,9 @@ class SourceFence {
   Options options_;
   ImportReport* const report_;
   StateFile record_;
-  ServerLocks locks_;  // Declared before guards_, so that it outlasts their renewals.
+  // Declared before guards_, so that the locks are held until the guards stop renewing their
+  // pauses.
+  ServerLocks locks_;
   std::atomic<int64_t> pause_ms_{0};
   std::vector<std::unique_ptr<Guard>> guards_;  // The first one guards the import's first source.
   std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by MemberKey.

@@ -17,16 +17,17 @@ constexpr int64_t kHoldableMs = 10'000'000'000'000;
 
 enum class Shift : uint8_t { kHold, kRelease };
 
-// All scripts shift times from one range to the other. ARGV[1] and ARGV[2] are the starts of these
-// ranges, and ARGV[3] is their length.
+// The scripts below move expiry times between the range of real times and the range of held times.
+// ARGV[1] is the start of the old range, ARGV[2] is the start of the new one, and ARGV[3] is the
+// length of both.
 constexpr char kShiftedLua[] =
     "local function shifted(at) "
     "  at = at - ARGV[1] "
     "  return at >= 0 and at < tonumber(ARGV[3]) and string.format('%.0f', at + ARGV[2]) "
     "end "
     "local count = 0 ";
-// Shifts the expiry times of KEYS. Returns their number and, if ARGV[4] is 1, the keys that are
-// hashes.
+// Shifts the expiry times of KEYS. Returns how many were shifted and, if ARGV[4] is 1, the keys
+// that are hashes.
 constexpr char kShiftKeysLua[] =
     "local hashes = {} "
     "for _, key in ipairs(KEYS) do "
@@ -36,8 +37,8 @@ constexpr char kShiftKeysLua[] =
     "end "
     "end "
     "return {count, hashes}";
-// Shifts the times of the hash fields in the HSCAN page at cursor ARGV[4]. Returns their number and
-// the next cursor.
+// Shifts the expiry times of the hash fields in the HSCAN page at cursor ARGV[4]. Returns how many
+// were shifted, and the next cursor.
 constexpr char kShiftFieldsLua[] =
     "if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return {0, '0'} end "
     "local page = redis.call('HSCAN', KEYS[1], ARGV[4], 'COUNT', 500, 'NOVALUES') "
@@ -49,7 +50,7 @@ constexpr char kShiftFieldsLua[] =
     "  end "
     "end "
     "return {count, page[1]}";
-// Sets the key's time to ARGV[4] if it is held.
+// Sets the key's expiry time to ARGV[4], but only if its current expiry time is a held one.
 constexpr char kChangeHeldLua[] =
     "if not shifted(redis.call('PEXPIRETIME', KEYS[1])) then return 0 end "
     "return redis.call('PEXPIREAT', KEYS[1], ARGV[4])";
@@ -57,8 +58,8 @@ constexpr char kChangeHeldLua[] =
 // The form in which a command gives an expiry time.
 enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
 
-// Replaces *text by the held Unix time in milliseconds. Leaves invalid text for the server to
-// refuse.
+// Replaces the expiry argument *text with the held Unix time in milliseconds. An invalid argument
+// is left unchanged, so that the server rejects it.
 void Hold(int64_t now_ms, Unit unit, std::string* text) {
   int64_t time = 0;
   if (!ParseInt64(*text, &time)) return;
@@ -149,7 +150,7 @@ Command ShiftCall(Shift shift, const char* script, const std::vector<std::string
   return call;
 }
 
-// Holds or releases times in one database, and changes no value.
+// Holds or releases expiry times in one database. Never changes a key's value.
 class Shifter {
  public:
   Shifter(Shift shift, Queryable* kiwi, uint64_t db, bool fields)
@@ -179,7 +180,8 @@ class Shifter {
   uint64_t count() const { return count_; }
 
  private:
-  // Repeats each call with the next cursor until its hash is done.
+  // Runs the script calls that shift hash field expiry times, and repeats each with the next HSCAN
+  // cursor until its whole hash has been scanned.
   Status ShiftFields(std::vector<Command> calls) {
     while (!calls.empty()) {
       KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db_, calls));

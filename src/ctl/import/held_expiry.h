@@ -32,12 +32,13 @@ void HoldFieldExpiries(std::string* payload);
 // `at_ms`, and replies 1. If a client has set the key's time, the command leaves it and replies 0.
 Command ChangeHeldTime(const std::string& key, int64_t at_ms);
 
-// Holds the times of keys that Kiwi has already, and with `fields` those of their hash fields.
+// Applies HeldTime to the expiry times of `keys`, which already exist in Kiwi. If `fields` is true,
+// also applies it to the expiry times of their hash fields.
 Status HoldExpiries(Queryable* kiwi, uint64_t db, const std::vector<std::string>& keys,
                     bool fields);
 
-// Releases all held times in Kiwi. Clients may use the keys meanwhile. Returns how many times were
-// held.
+// Restores the real value of every held expiry time in Kiwi, and returns how many were restored.
+// Clients may use the keys meanwhile.
 Result<uint64_t> ReleaseExpiries(Queryable* kiwi);
 
 }  // namespace kiwi::ctl

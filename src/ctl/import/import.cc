@@ -167,8 +167,8 @@ Result<std::vector<std::string>> ListSourceFiles(const std::string& path) {
   return files.ok() ? files : files.status().WithContext(manifest);
 }
 
-// Returns true if a manifest beside the file lists it among others, so it holds only a part of the
-// data.
+// Returns true if the file is only one part of a multi-part AOF, according to a manifest in the
+// same folder.
 bool IsPartOfAof(const std::string& path) {
   const std::string file = storage::AbsolutePath(path);
   return std::ranges::any_of(
@@ -275,7 +275,8 @@ class FileImport {
             "import the AOF into an empty server and then import that server"};
   }
 
-  // Delays --flush until there is something to import.
+  // Begins the import on the first call. Called lazily, so that --flush deletes nothing until there
+  // is data to import.
   Status BeginOnce() { return target_->begun() ? Status() : target_->Begin(); }
 
   Status Load(const std::string& file) {
@@ -339,7 +340,8 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
-  // A mistyped URL must not be treated as a path, because errors would repeat its password.
+  // Treat a nonexistent path that looks like a URL as a URL. Otherwise the error for a mistyped URL
+  // would print its password as part of the path.
   if (options.source.find_first_of(":@") != std::string::npos && !storage::Exists(options.source)) {
     KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
                           ParseSource(options.source, options.source_connect));

@@ -13,8 +13,8 @@ struct ImportOptions {
   ClusterClientOptions cluster;
   client::ConnectOptions source_connect;  // TLS settings for rediss://.
   std::string source;                     // A path, or a redis:// URL.
-  bool flush = false;                     // Deletes all keys of the cluster first.
-  bool replace = false;                   // Overwrites keys and libraries that the cluster has.
+  bool flush = false;                     // Deletes all keys in the target cluster first.
+  bool replace = false;                   // Overwrites existing keys and function libraries.
   bool yes = false;                       // Lets flush and replace destroy keys without asking.
   bool keep_going = false;                // Skips data that the cluster refuses.
   bool follow = false;                    // Forwards changes until a signal arrives.
@@ -22,10 +22,12 @@ struct ImportOptions {
   bool cutover = false;         // Forwards changes, and leaves the source paused at the end.
   bool no_watch = false;        // Ends a cutover without waiting for the clients to move.
   bool unpause = false;         // Imports nothing, and undoes the pause of a cutover.
-  bool only_this_node = false;  // Leaves out the other masters of the source's cluster.
+  bool only_this_node = false;  // Skips the other masters of the source's cluster.
   bool skip_users = false;
   bool skip_compare = false;
-  bool finish = false;  // Imports nothing, and releases the expiry times of a killed import.
+  // Imports nothing, and only restores the real expiry times that a killed import has left held
+  // (held_expiry.h).
+  bool finish = false;
 
   bool forwards_changes() const { return follow || cutover; }
 };
@@ -36,8 +38,8 @@ struct ImportSignals {
   std::atomic<bool> cut_over{false};  // SIGUSR1
 };
 
-// Installs signal handlers and runs the import. Returns the exit code: 0 if everything has arrived,
-// 1 if the import failed or skipped something, and 2 if it is unknown what has arrived.
+// Installs signal handlers and runs the import. Returns the exit code: 0 if everything was
+// imported, 1 if the import failed or skipped something, and 2 if the outcome is unknown.
 int Import(const ImportOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

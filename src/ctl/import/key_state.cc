@@ -175,8 +175,8 @@ bool IsEmptyHashDump(std::string_view payload) {
          IsEmptyHash(payload.substr(0, payload.size() - kTrailerBytes));
 }
 
-// Returns the command that reads a whole value of this TYPE, or an empty one. Kvrocks has a type
-// for bitmaps.
+// Returns the command that reads a whole value of this TYPE, or an empty command if there is none.
+// The type "bitmap" comes from Kvrocks.
 Command WholeValueRead(const std::string& type, const std::string& key) {
   if (type == "string" || type == "bitmap") return {"GET", key};
   if (type == "list") return {"LRANGE", key, "0", "-1"};
@@ -251,7 +251,8 @@ class PlainReader {
   PlainReader(Queryable* server, uint64_t db, int64_t now_ms)
       : server_(server), db_(db), now_ms_(now_ms) {}
 
-  // Sets the payload of each key that exists, or its `unreadable`.
+  // Reads the keys. For each key that exists, sets either KeyState::payload or
+  // KeyState::unreadable.
   Status Read(std::vector<KeyToRead> keys) {
     // Retry, because a read may fail merely because a client replaced the key in the middle of it.
     constexpr int kAttempts = 5;
@@ -327,7 +328,8 @@ class PlainReader {
     has_field_expiry_ = !IsError(times, {"ERR"});
     if (times.error && has_field_expiry_) return ReadRefused(command, times);
     if (std::ranges::any_of(times.items, [](const auto& time) { return time.number() != -1; })) {
-      // A field that has gone since HGETALL yields -2, and so a time in the past.
+      // HPEXPIRETIME returns -2 for a field that was deleted after HGETALL. That is stored as a
+      // time in the past, so the field counts as expired.
       for (const client::Value& time : times.items) {
         hash.field_expiries.push_back(time.number() == -1 ? keyspace::kNoExpiry : time.number());
       }
@@ -438,8 +440,9 @@ std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now
   if (source.payload == kiwi.payload && source.expires_at_ms == kiwi.expires_at_ms) return {};
   Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs, .deleted_pending = old_source};
   std::string difference = DifferenceWithout(source, kiwi, omit);
-  // Two expiry times that count as equal may lie on either side of expiring_by_ms, so that only one
-  // is omitted. Compare again with a later limit before reporting a difference.
+  // Two expiry times within the tolerance may fall on opposite sides of expiring_by_ms, so that the
+  // key or field is ignored on one server only. Compare again with a later cutoff before reporting
+  // a difference.
   omit.expiring_by_ms += kExpiryToleranceMs;
   return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
 }

@@ -24,15 +24,15 @@ struct KeyState {
 struct KeyReadOptions {
   bool durations = false;  // The server lacks PEXPIRETIME, as Redis does before 7.0.
   bool dump = true;
-  // Builds the payload from ordinary reads if `dump` is false, or if DUMP fails or returns a
-  // foreign format.
+  // Allows building the payload from ordinary read commands instead of DUMP. This happens if `dump`
+  // is false, or if DUMP fails or returns an unknown format.
   bool plain_reads = false;
   Clock* clock = nullptr;  // Required for `durations`, and for reads without DUMP.
 };
 
-// Returns one state for each key, with held expiry times released. A time computed from a duration
-// is never too early. The reads are not atomic. Returns kInvalidArgument if the server refuses
-// them.
+// Returns the state of each key, with held expiry times converted back to real ones
+// (held_expiry.h). An expiry time computed from a TTL may be late, but is never early. The reads
+// are not atomic. Returns kInvalidArgument if the server refuses the read commands.
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
                                             const std::vector<std::string>& keys,
                                             const KeyReadOptions& options = {});
@@ -62,7 +62,7 @@ KeyDigest DigestOf(const KeyState& key);
 // Applies `convert` to the Unix expiry time of each hash field. Leaves other payloads unchanged.
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload);
 
-// Returns true if the DUMP payload is that of a hash whose fields may expire.
+// Returns true if the DUMP payload is a hash whose fields may have expiry times.
 bool HasExpiringFields(std::string_view payload);
 
 }  // namespace kiwi::ctl

@@ -11,7 +11,7 @@
 namespace kiwi::ctl {
 namespace {
 
-// Returns the hash of a library followed by a space, which is how its lines in the record begin.
+// Returns the prefix of a library's lines in the state file: its hash, followed by a space.
 std::string LibraryHash(const std::string& code) { return std::to_string(Checksum64(code)) + " "; }
 
 }  // namespace
@@ -91,7 +91,8 @@ Status LibraryCopier::Copy() {
     }
   }
   KIWI_ASSIGN_OR_RETURN(Libraries in_kiwi, FunctionLibraries(kiwi_, "Kiwi"));
-  // Delete first, because a function may have moved to another library.
+  // Delete obsolete libraries before loading new ones, because a function may have moved from one
+  // to the other.
   for (const auto& [name, code] : in_kiwi) {
     if (wanted.contains(name)) continue;
     if (!IsOurs(code)) {
@@ -125,7 +126,8 @@ Status LibraryCopier::Copy() {
   return status;
 }
 
-// Reloads the old version of each deleted library whose new version Kiwi has refused.
+// Loads the old version again for each library that was deleted for an update that Kiwi then
+// refused.
 Status LibraryCopier::RestoreMissing(const Libraries& deleted) {
   KIWI_ASSIGN_OR_RETURN(const Libraries in_kiwi, FunctionLibraries(kiwi_, "Kiwi"));
   for (const auto& [name, code] : deleted) {
@@ -137,15 +139,15 @@ Status LibraryCopier::RestoreMissing(const Libraries& deleted) {
   return {};
 }
 
-// `in_kiwi` is empty if Kiwi has no library of this name.
+// `in_kiwi` is the code of Kiwi's current library with this name, or empty if there is none.
 Status LibraryCopier::Load(const std::string& name, const std::string& code,
                            const std::string& in_kiwi) {
   const bool replaces = MayReplace(in_kiwi);
   const auto is_code = [hash = LibraryHash(code)](auto& line) { return line.starts_with(hash); };
   const bool was_copied = std::ranges::any_of(record_->lines(), is_code);
   if (!replaces && in_kiwi == code) {
-    // Record that this source has the version too, so that an import from the source that first
-    // loaded it does not replace it.
+    // Record that this source has the same library version, so that a later import from the
+    // original source does not replace it.
     if (was_copied) record_->Add(LibraryHash(code) + source_);
     return {};
   }

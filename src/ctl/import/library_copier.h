@@ -11,23 +11,27 @@
 
 namespace kiwi::ctl {
 
-// Tracks the function libraries of each source server; the `server` parameters are indexes into the
-// source's servers. Only Copy changes Kiwi. It replaces or deletes a library only if an import
-// loaded that version and no other source has it, or if the operator has agreed to overwrite it. It
-// reports all other conflicts. Not thread-safe.
+// Tracks the function libraries of each source server, and copies them to Kiwi. The `server`
+// parameters are indexes into the source's list of servers. Not thread-safe.
+//
+// Only Copy modifies Kiwi. It replaces or deletes an existing library in two cases: an import
+// loaded that version and no other source has it, or the operator has agreed to overwrite it. All
+// other conflicts are reported.
 class LibraryCopier {
  public:
   LibraryCopier(Queryable* kiwi, ImportReport* report) : kiwi_(kiwi), report_(report) {}
 
-  // Reads the record of earlier imports. Call this first. With `same_source`, libraries that an
-  // earlier import loaded from `source` are treated as if this import had loaded them.
+  // Reads the state file that lists the libraries loaded by earlier imports. Call this first. If
+  // `same_source` is true, the libraries loaded earlier from `source` are treated as if this import
+  // had loaded them.
   void Open(const std::string& cluster_id, const std::string& source, bool same_source);
-  // Lets Copy overwrite Kiwi's present libraries. Returns the newly affected names, which the
-  // operator must confirm.
+  // Allows Copy to overwrite the libraries that Kiwi has now. Returns the names of the libraries
+  // that this call puts at risk, for the operator to confirm.
   Result<std::string> AllowOverwrite();
-  // Lets Copy load libraries again that were deleted in Kiwi after an earlier import.
+  // Allows Copy to reload libraries that were deleted in Kiwi after an earlier import.
   void AllowReload() { reloads_ = true; }
-  // Keeps the libraries of earlier imports. Use this if the source's libraries are unknown.
+  // Prevents Copy from deleting the libraries that earlier imports loaded. Use this if the source's
+  // libraries cannot be listed.
   void Disown() { ours_.clear(); }
 
   // Returns the libraries of one source server. The caller may modify them.
@@ -35,7 +39,7 @@ class LibraryCopier {
   Status Add(size_t server, const std::string& code);
   // Applies a FUNCTION command to the server's libraries, and calls Copy.
   Status Replay(size_t server, const Command& command);
-  // Brings Kiwi up to date. Requires that all libraries of the source are known.
+  // Brings Kiwi's libraries up to date. The libraries of all source servers must be known by now.
   Status Copy();
 
   bool IsOurs(const std::string& code) const;
@@ -52,12 +56,14 @@ class LibraryCopier {
   Queryable* const kiwi_;
   ImportReport* const report_;
   std::string source_;
-  // The state file, with one line for each loaded version and each source that has it.
+  // The state file. Has one line for each pair of a loaded library version and a source that has
+  // it.
   std::optional<StateFile> record_;
-  std::set<std::string> ours_;      // Hashes of the versions that belong to this source alone.
-  std::set<std::string> given_up_;  // Code of the versions that the operator allows overwriting.
+  std::set<std::string> ours_;  // Hashes of the library versions that only this source has.
+  // Source code of the library versions that the operator has agreed to overwrite.
+  std::set<std::string> given_up_;
   std::map<size_t, Libraries> servers_;
-  Libraries handled_;  // The versions that were copied or reported.
+  Libraries handled_;  // The library versions that were already copied or reported.
   bool reloads_ = false;
 };
 

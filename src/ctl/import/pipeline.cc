@@ -71,8 +71,8 @@ const std::string* ErrorIn(const Value& reply) {
   return nullptr;
 }
 
-// Converts the error to kUnavailable, because callers would take kNetwork for a broken connection
-// to the source.
+// Converts the error to kUnavailable, because callers would interpret kNetwork as a broken
+// connection to the source rather than to Kiwi.
 Status Unavailable(const Status& why) {
   return {StatusCode::kUnavailable, "Kiwi is not accepting writes: " + std::string(why.message())};
 }
@@ -212,7 +212,9 @@ Status Pipeline::Write() {
 Status Pipeline::Read() {
   std::vector<Value> replies;
   const Status status = client_->ReadReplies(&replies);
-  Status settled;  // Replies after an error are settled too, so that Abandon can continue.
+  // The first error from Settle. The remaining replies are still processed, so that Abandon can
+  // keep using the connection.
+  Status settled;
   for (const Value& reply : replies) {
     const std::string* const error = ErrorIn(reply);
     // A reply without a request in flight is an error that the server sends before it closes the
@@ -259,8 +261,8 @@ Status Pipeline::Recover(const Status& why) {
   if (!why.ok()) {
     const int64_t now_ns = clock_->MonotonicNs();
     const int64_t timeout_ns = options_.cluster.timeout_ms * 1'000'000;
-    // A failure long after the previous one restarts the timeout, even if nothing was sent in
-    // between.
+    // Start a new timeout period at the first failure, and also if the last recovery was long ago,
+    // even if no request has succeeded since.
     if (failing_since_ns_ == 0 || now_ns - recovered_ns_ > timeout_ns) {
       failing_since_ns_ = now_ns;
       PrintNote(std::string(why.message()) + "; trying again");
@@ -327,7 +329,7 @@ void ShardedPipeline::AddPipelines(const Topology& topology) {
 void ShardedPipeline::Reroute(shards::ShardId shard, Client* leader,
                               std::vector<Pipeline::Request>* requests) {
   const Result<Topology> topology = Parse(leader->Command({"SHARD", "STATUS"}));
-  if (!topology.ok()) return;  // The requests fail again, and lead back here.
+  if (!topology.ok()) return;  // The requests will fail again, which causes another Reroute.
   AddPipelines(*topology);
   for (const Shard& owner : topology->shards) {
     owner.slots.ForEach([&](uint16_t slot) {
@@ -398,7 +400,8 @@ bool ShardedPipeline::idle() const {
 Result<Replies> ShardedPipeline::AskAll(uint64_t db, const std::vector<Command>& commands) {
   if (!sharded()) return first().AskAll(db, commands);
   KIWI_RETURN_IF_ERROR(Flush());
-  while (true) {  // A pipeline that gets nothing but MOVED gives up after the timeout.
+  // This loop ends because a pipeline that keeps getting MOVED fails after its timeout.
+  while (true) {
     Result<Replies> replies =
         AskBySlot(db, commands, [this](int slot) -> Queryable* { return &PipelineOf(slot); });
     if (replies.status().code() != StatusCode::kBusy) return replies;

@@ -42,7 +42,7 @@ class Pipeline final : public Queryable {
     std::string bytes;
     int commands = 1;
     uint64_t db = 0;
-    uint64_t db_after = 0;          // The selected database after the commands.
+    uint64_t db_after = 0;          // The database that is selected after the commands have run.
     int slot = kWithoutSlot;        // Needed only with shards.
     bool is_key = false;            // A RESTORE from KeyLoader.
     uint64_t position = 0;          // Chosen by the caller; see position().
@@ -55,8 +55,8 @@ class Pipeline final : public Queryable {
     std::function<Status(const Request&, const std::string& error)> on_answer;
     // Called about once a second while the pipeline sends or waits.
     std::function<void()> on_second;
-    // Set only for a shard. Called after each connect with the unanswered requests in order;
-    // removes those that now belong to another shard.
+    // Set only if the cluster has shards. Called after each connect with the unanswered requests,
+    // in order. Removes the requests whose slots now belong to another shard.
     std::function<void(Client* leader, std::vector<Request>*)> reroute = nullptr;
   };
 
@@ -66,15 +66,15 @@ class Pipeline final : public Queryable {
   // always resent after a failover. Others are resent only if none can have been executed;
   // otherwise the pipeline fails with kUnknownOutcome. Call this only while idle().
   void SetRepeatable(bool repeatable) { repeatable_ = repeatable; }
-  // Returns kInvalidArgument if the server has no such database. Call this before a request selects
-  // it.
+  // Returns kInvalidArgument if the server has no database `db`. Call this before pushing a request
+  // that uses that database.
   Status CheckDatabase(uint64_t db);
 
-  // Queues a request, whose database must have been checked. The caller must call Pump for as long
-  // as full() is true.
+  // Queues a request. Its database must have passed CheckDatabase. Afterwards, the caller must call
+  // Pump until full() is false.
   void Push(Request request);
-  // Returns true once enough requests are queued to be worth a call of Pump, so that small commands
-  // share a write.
+  // Returns true once enough requests are queued that calling Pump is worthwhile. Waiting for this
+  // lets small commands share one socket write.
   bool has_batch() const { return requests_.size() % 256 == 0 || bytes_ >= kBatchBytesMin; }
   // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect
   // first.
@@ -87,8 +87,8 @@ class Pipeline final : public Queryable {
   // Waits for all queued requests, then sends `commands` and returns their replies. On a shard, a
   // MOVED reply runs `reroute` and returns kBusy.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Waits briefly for requests in flight, and drops the others. Keeps the connection if possible,
-  // because the password may have changed.
+  // Waits briefly for the requests in flight, and drops the unsent ones. Keeps the connection if
+  // possible, because a new login could fail if the password has changed.
   void Abandon();
   // Sets the password for later connections.
   void SetPassword(const std::string& password) { options_.cluster.connect.password = password; }
@@ -116,18 +116,18 @@ class Pipeline final : public Queryable {
   Status Settle(Pending pending);
   // Returns true if a request that must precede this one is waiting for a retry.
   bool HasOvertaken(const Request& request) const;
-  // Reconnects and requeues the unanswered requests. Fails if they are not repeatable and may have
-  // run.
+  // Reconnects and requeues the unanswered requests. Fails if a request may already have been
+  // executed and is not safe to repeat.
   Status Recover(const Status& why);
 
   Options options_;
   Clock* const clock_;
   std::unique_ptr<Client> client_;
   bool repeatable_ = true;
-  std::set<uint64_t> databases_;  // Known to exist.
+  std::set<uint64_t> databases_;  // The databases known to exist.
   std::deque<Pending> requests_;  // In order; the first written_ are in flight.
   size_t written_ = 0;
-  size_t written_bytes_ = 0;      // Sent part of requests_[written_].
+  size_t written_bytes_ = 0;      // Bytes of requests_[written_] already sent.
   size_t bytes_ = 0;              // Total size of requests_.
   uint64_t db_ = 0;               // The selected database after all of requests_.
   std::vector<Request> retries_;  // Requests to resend. No new request is sent before them.
@@ -142,9 +142,9 @@ class Pipeline final : public Queryable {
 // Routes requests by slot to one Pipeline for each shard. Methods without a comment apply the
 // Pipeline method of the same name to all shards. Commands without keys go to the first shard.
 //
-// All unanswered requests of a slot are in one pipeline, which keeps their order. A slot therefore
-// moves to another pipeline only while its own one reconnects, and its requests move with it. Not
-// thread-safe.
+// To preserve their order, all unanswered requests for a slot stay in one pipeline. A slot is
+// therefore reassigned only while its current pipeline is reconnecting, and its unanswered requests
+// move with it. Not thread-safe.
 class ShardedPipeline final : public Queryable {
  public:
   ShardedPipeline(Pipeline::Options options, Clock* clock);
@@ -168,14 +168,16 @@ class ShardedPipeline final : public Queryable {
 
   bool full() const;
   bool idle() const;
-  // Returns Pipeline::position(). Meaningless with shards, whose replies overtake each other.
+  // Returns Pipeline::position(). Meaningless with shards, because replies from different shards
+  // arrive in any order.
   uint64_t position() const { return first().position(); }
 
  private:
   // The slots that each shard reports as its own.
   struct Ownership {
     std::map<shards::ShardId, shards::SlotSet> slots;
-    int64_t versions = 0;  // Sum of the directory versions. Rises if slots leave and return.
+    // Sum of the shard directory versions. Increases even if slots migrate away and back again.
+    int64_t versions = 0;
 
     bool complete() const;
     bool operator==(const Ownership&) const = default;
@@ -185,8 +187,8 @@ class ShardedPipeline final : public Queryable {
   Pipeline& PipelineOf(int slot) const;
   Result<Topology> Parse(const Result<Value>& status) const;
   void AddPipelines(const Topology& topology);
-  // Asks the leader of `shard` where its slots are now, and passes on the requests of those that
-  // have left.
+  // Asks the leader of `shard` for the current slot owners, and moves each request whose slot has
+  // migrated to the new owner's pipeline.
   void Reroute(shards::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
   Result<Ownership> ReadOwnership();
 
@@ -194,7 +196,7 @@ class ShardedPipeline final : public Queryable {
   Clock* const clock_;
   bool repeatable_ = true;
   std::map<shards::ShardId, std::unique_ptr<Pipeline>> pipelines_;
-  std::vector<shards::ShardId> owners_;  // By slot; empty without shards.
+  std::vector<shards::ShardId> owners_;  // The owner of each slot; empty without shards.
 };
 
 }  // namespace kiwi::ctl

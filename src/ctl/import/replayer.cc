@@ -36,7 +36,8 @@ CommandReader::CommandReader() : reader_(redisReaderCreate(), redisReaderFree) {
 }
 
 void CommandReader::Feed(std::string_view bytes) {
-  redisReaderFeed(reader_.get(), bytes.data(), bytes.size());  // Next reports a failure.
+  // If this fails, Next() returns the error.
+  redisReaderFeed(reader_.get(), bytes.data(), bytes.size());
   fed_bytes_ += bytes.size();
 }
 
@@ -61,7 +62,7 @@ Result<bool> CommandReader::Next(std::vector<std::string>* args) {
   if (redisReaderGetReply(reader_.get(), &parsed) != REDIS_OK) return NotACommand(reader_->errstr);
   within_command_ = parsed == nullptr;
   if (within_command_) {
-    // hiredis would buffer a line without an end forever.
+    // Reject an overlong length line here, because hiredis would keep buffering it forever.
     const std::string_view line = Unparsed().substr(0, Unparsed().find('\n'));
     if (line.size() >= kLengthLineBytesMax) return NotACommand("a length has too many digits");
     return false;
@@ -118,7 +119,7 @@ bool DropStreamOptions(Command* command) {
                EqualsLower(option, "acked")) {
       ++i;
     } else {
-      return !idempotent || option != "*";  // The id of the new entry.
+      return !idempotent || option != "*";  // `option` is now the id of the new entry.
     }
     if (i + dropped > args.size()) break;
     const auto at = args.begin() + static_cast<ptrdiff_t>(i);
@@ -236,7 +237,9 @@ Status Replayer::Add(Command command, uint64_t position) {
     }
     KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(db_));
     if (!continues) return {};
-    if (request_.commands == 1) request_.db = db_;  // Kiwi may lack the database before MULTI.
+    // If SELECT directly follows MULTI, start the whole transaction in the new database, because
+    // the previously selected one may not exist in Kiwi.
+    if (request_.commands == 1) request_.db = db_;
   }
   if (!continues) {
     request_ = {.commands = 0, .db = db_};
@@ -263,7 +266,7 @@ void Replayer::NoteSlot(const Command& command) {
   request_.slot = slot;
 }
 
-// All parts go to database 0, because a cluster with shards has no other.
+// All commands are sent to database 0, because a sharded cluster has no other database.
 Status Replayer::SendApart(const Pipeline::Request& request) {
   KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(request.db));
   for (Command& command : DecodeCommands(request.bytes)) {

@@ -45,8 +45,9 @@ class CommandReader {
 // Returns the commands that AppendCommand has encoded.
 std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes);
 
-// Rewrites a command that only the source's own replicas accept into one with the same effect in
-// Kiwi. Returns false if the command concerns nothing that Kiwi stores.
+// Rewrites a replication-only form of a command, which only the source's own replicas accept, into
+// an equivalent that Kiwi accepts. Returns false if the command should be skipped because it
+// affects no data in Kiwi.
 bool TranslateCommand(Command* command);
 
 // Sends commands to Kiwi in order, with held expiry times (held_expiry.h). Not thread-safe.
@@ -58,11 +59,11 @@ class Replayer {
   Replayer(ShardedPipeline* pipeline, FunctionHandler on_function, Clock* clock)
       : pipeline_(pipeline), on_function_(std::move(on_function)), clock_(clock) {}
 
-  // Sends a command, or keeps it until its transaction is complete. `position` is where the command
-  // ends; see Pipeline::position.
+  // Sends a command, or buffers it until its transaction is complete. `position` is the stream
+  // offset at which the command ends; see Pipeline::position.
   Status Add(Command command, uint64_t position = 0);
-  // Makes Add fail at FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys from
-  // elsewhere.
+  // Makes Add reject FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys that are not
+  // from this source.
   void ProtectDatabases() { protects_databases_ = true; }
   // Starts again in database `db`, and drops an incomplete transaction.
   void Reset(uint64_t db = 0);

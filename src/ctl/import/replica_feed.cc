@@ -25,8 +25,9 @@ namespace {
 
 // --- The replication protocol ---
 
-constexpr int kSilenceMs = 60'000;         // A master pings every ten seconds.
-constexpr int kKiwiSilenceMs = 3'600'000;  // Kiwi is silent while it writes the file.
+constexpr int kSilenceMs = 60'000;  // A master pings every ten seconds.
+// A Kiwi source sends nothing while it writes the RDB file.
+constexpr int kKiwiSilenceMs = 3'600'000;
 constexpr int kPollMs = 200;
 constexpr size_t kMarkBytes = 40;
 constexpr size_t kReadBytes = size_t{256} << 10;
@@ -56,15 +57,18 @@ class ReplicationStream {
                     std::function<void()> on_wait)
       : server_(server), stop_(stop), on_wait_(std::move(on_wait)) {}
 
-  // Requests all data, which Read then returns as an RDB file. With `only_data`, no commands
-  // follow. Sets *refusal instead if the server will never allow PSYNC.
+  // Requests a full synchronization; Read then returns the RDB file. If `only_data` is true, no
+  // command stream follows the file. If the server will never allow PSYNC, sets *refusal instead.
   Status Synchronize(bool only_data, std::string* refusal);
-  // Blocks until bytes arrive. They may extend beyond the end of the file.
+  // Reads the next bytes of the RDB file, and blocks until some arrive. May read past the end of
+  // the file.
   Result<size_t> Read(char* out, size_t size);
-  // Ends the transfer of the file. `rest` holds the bytes that Read returned beyond its end.
+  // Ends the transfer of the RDB file. `rest` holds the bytes that Read returned past the end of
+  // the file.
   Status EndFile(uint64_t file_bytes, std::string_view rest);
 
-  // Takes the next command. Returns false if none has arrived; poll fd() then.
+  // Stores the next command in *args. Returns false if none has arrived yet, in which case the
+  // caller should poll fd().
   Result<bool> NextCommand(Command* args);
   // Reconnects, and continues after the last command. Returns kAborted if the master's backlog is
   // too short.
@@ -90,8 +94,8 @@ class ReplicationStream {
   const std::atomic<bool>* const stop_;
   const std::function<void()> on_wait_;
   std::unique_ptr<Client> client_;
-  std::string received_;  // Not yet returned by Read.
-  std::string end_mark_;  // Ends the file; empty if file_bytes_ is known.
+  std::string received_;  // Bytes received, but not yet returned by Read.
+  std::string end_mark_;  // The delimiter after the RDB file; empty if file_bytes_ is known.
   uint64_t file_bytes_ = 0;
   bool only_data_ = false;
   bool file_ended_ = false;
@@ -105,8 +109,9 @@ Status ReplicationStream::Connect() {
                         client_ == nullptr ? server_->TakeConnection() : server_->Connect());
   KIWI_ASSIGN_OR_RETURN(const Value pong, client_->Command({"PING"}));
   if (pong.error) return Refused("PING", pong.text);
-  // The link announces no port, so no Sentinel can promote it. Valkey sends hash fields that expire
-  // only to replicas of version 9. Old servers refuse these options, and need none of them.
+  // Do not announce a listening port, so that no Sentinel can promote this connection. Announce
+  // version 9, because Valkey sends expiring hash fields only to such replicas. Ignore error
+  // replies: old servers reject these options, and do not need them.
   KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "version", "9.1.0"}).status());
   return client_->Command({"REPLCONF", "capa", "eof", "capa", "psync2"}).status();
 }
@@ -142,11 +147,13 @@ Result<std::string> ReplicationStream::SendPsync(const std::string& id, const st
 Status ReplicationStream::Synchronize(bool only_data, std::string* refusal) {
   KIWI_RETURN_IF_ERROR(Connect());
   only_data_ = only_data;
-  // Since Redis 6.2, this keeps the master from buffering changes.
+  // rdb-only (Redis 6.2 and later) keeps the master from buffering a command stream for this
+  // replica.
   if (only_data) KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "rdb-only", "1"}).status());
   KIWI_ASSIGN_OR_RETURN(std::string line, SendPsync("?", "-1"));
   const std::vector<std::string> words = Words(line);
-  // Other codes, such as LOADING and NOMASTERLINK, mean that the server's data are not complete.
+  // Only ERR and NOPERM count as a refusal of PSYNC. Other errors, such as LOADING and
+  // NOMASTERLINK, mean that the server's data are incomplete.
   if (words[0] == "-ERR" || words[0] == "-NOPERM") {
     *refusal = line.substr(1);
     return {};
@@ -274,7 +281,8 @@ class ReplicaFeed final : public Feed {
   Status Open(std::string* refusal) {
     const bool follows = context_.options->forwards_changes();
     KIWI_RETURN_IF_ERROR(stream_.Synchronize(/*only_data=*/!follows, refusal));
-    // Only the offset can prove that Kiwi has caught up, so fail early without it.
+    // Fail early if the master's replication offset cannot be read, because nothing else can prove
+    // that Kiwi has caught up.
     return follows && refusal->empty() ? server_->MasterOffset().status() : Status();
   }
 
@@ -291,12 +299,12 @@ class ReplicaFeed final : public Feed {
  private:
   // Forwards the commands that have arrived, until the pipeline is full.
   Status ForwardAll();
-  // Fails if the server does not serve this slot. Its key would overwrite or delete the one that
-  // clients see.
+  // Fails if the source server does not serve this slot. Importing a stale key from such a slot
+  // would overwrite or delete the copy that clients see.
   Status CheckSlot(int slot) const;
   Status CountChange(const Command& command);
-  // Returns true if the command deletes only keys or fields that expire about now. Call this before
-  // forwarding it.
+  // Returns true if the command only deletes keys or fields that are due to expire about now. Call
+  // this before forwarding the command.
   Result<bool> IsExpiry(const Command& command);
   // Acknowledges the position to the source, and prints the lag.
   void Report();
@@ -306,7 +314,8 @@ class ReplicaFeed final : public Feed {
   bool Stopping() const { return *context_.stop; }
   // Returns the replication offset up to which Kiwi has executed the stream.
   uint64_t Position();
-  // Returns true if the pipeline's position refers to this stream alone.
+  // Returns true if the pipeline's position is a valid offset in this stream, which requires a
+  // single feed and a target without shards.
   bool InOrder() const { return context_.label.empty() && !pipeline_->sharded(); }
 
   const FeedContext context_;
@@ -315,7 +324,7 @@ class ReplicaFeed final : public Feed {
   Replayer* const replayer_;
   Clock* const clock_;
   ReplicationStream stream_;
-  std::optional<uint64_t> master_offset_;  // The last one that the source has reported.
+  std::optional<uint64_t> master_offset_;  // The replication offset that the source last reported.
   bool close_ = false;
   bool quiet_ = false;  // No write has come since CatchUpFully.
   uint64_t changes_ = 0;
@@ -336,7 +345,8 @@ Status ReplicaFeed::Copy(FunctionRef<Status()> begin) {
   }
   KIWI_RETURN_IF_ERROR(context_.target->Flush());
   KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
-  // A replica passes on its master's stream, which need not begin with a SELECT.
+  // Start in the database that the RDB file names. If the source is a replica, it relays its
+  // master's stream, which need not begin with a SELECT.
   replayer_->Reset(reader.stream_db());
   return stream_.EndFile(reader.offset(), reader.rest());
 }
@@ -392,7 +402,7 @@ Status ReplicaFeed::Step(int64_t wait_ms) {
 }
 
 Status ReplicaFeed::ForwardAll() {
-  // Bounds the call, so that a busy source cannot starve the caller.
+  // Limit the commands per call, so that a busy source cannot starve the caller.
   constexpr int kCommandsMax = 10'000;
   Command command;
   for (int i = 0; i < kCommandsMax && !pipeline_->full(); ++i) {

@@ -54,7 +54,8 @@ bool Covers(const std::vector<ImportJournal::Id>& sorted, ImportJournal::Id id) 
   return std::ranges::binary_search(sorted, kEverything) || std::ranges::binary_search(sorted, id);
 }
 
-// Returns an empty path if the environment names no folder.
+// Returns the path of the state file `name`, or an empty string if the environment defines no
+// folder for state files.
 std::string StatePath(const std::string& name) {
   const char* const state = std::getenv("XDG_STATE_HOME");
   if (state != nullptr && *state != '\0') return std::string(state) + "/kiwi-ctl/" + name;

@@ -24,11 +24,11 @@ class ImportReport {
 
   // Prints each warning once. Warnings do not change the exit code.
   void Warn(const std::string& text);
-  // Lists an item that is missing or different in Kiwi. The import will exit with 1.
+  // Reports an item that is missing or different in Kiwi. The import will then exit with code 1.
   void Miss(const std::string& what, const std::string& why);
   // Calls Miss, and returns StopUnlessKeepGoing().
   Status Refuse(const std::string& what, const std::string& why);
-  // Returns the error that ends an import without --keep-going.
+  // Returns ok with --keep-going, and otherwise an error that ends the import.
   Status StopUnlessKeepGoing() const;
 
   uint64_t missing() const { return missing_; }
@@ -40,8 +40,8 @@ class ImportReport {
 };
 
 // Locks out other imports into this cluster by the same OS user, until *lock is closed. Returns
-// kBusy if one is running. Only the holder may change Kiwi or the cluster's state files. I/O errors
-// are warnings.
+// kBusy if such an import is running. Only the lock holder may modify Kiwi or the local state files
+// for this cluster. I/O errors only cause warnings.
 Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, ImportReport* report);
 
 // Prevents an --unpause by the same OS user from affecting servers that a running import has
@@ -61,9 +61,9 @@ class ServerLocks {
   storage::Descriptor file_;
 };
 
-// A set of lines that outlasts the import, in a file beside the journal. The file exists only while
-// it has lines. Each change is durable when its call returns. I/O errors are warnings. Not
-// thread-safe.
+// A set of text lines that persists between imports, stored in the same folder as the
+// ImportJournal. The file is deleted when the set is empty. Each change is durable when its call
+// returns. I/O errors only cause warnings. Not thread-safe.
 class StateFile {
  public:
   // Reads the file.
@@ -86,11 +86,12 @@ class StateFile {
   std::set<std::string> lines_;
 };
 
-// Records in a local file which keys have arrived from one source (docs/decisions/067).
+// Records in a local file which keys have been imported from one source (docs/decisions/067).
 //
-// A key that Kiwi lacks after an interrupted import either never arrived, or a client has deleted
-// it. The next import must add only the first kind, and only this record tells them apart. The file
-// is a sequence of ids. An import works without it, so I/O errors are warnings. Not thread-safe.
+// If Kiwi lacks a key after an interrupted import, either the key was never imported, or a client
+// has deleted it since. The next import must add only the first kind, and only the journal can tell
+// the two apart. The file is a sequence of key ids. An import works without it, so I/O errors only
+// cause warnings. Not thread-safe.
 class ImportJournal {
  public:
   using Id = uint64_t;
@@ -100,12 +101,13 @@ class ImportJournal {
 
   explicit ImportJournal(ImportReport* report) : report_(report) {}
 
-  // Opens the journal of `source`, and reads those of all sources. If `resume` is false, it deletes
-  // them instead. The file holds `expected_keys` ids and a fixed reserve.
+  // Opens the journal of `source` for appending. If `resume` is true, first reads the existing
+  // journals of all sources; otherwise deletes them. The journal accepts up to `expected_keys` new
+  // ids, plus a fixed reserve.
   void Open(const std::string& cluster_id, const std::string& source, bool resume,
             uint64_t expected_keys);
-  // Returns true if an earlier import from any source has recorded the key, or has overflowed its
-  // journal.
+  // Returns true if an earlier import from any source has recorded the key, or may have imported it
+  // after its journal was full.
   bool MayHaveHad(std::string_view key) const;
   // Works like MayHaveHad, but only for this source.
   bool MayHaveHadFromSource(std::string_view key) const;
@@ -124,7 +126,8 @@ class ImportJournal {
   ImportReport* const report_;
   std::string path_;
   std::ofstream file_;
-  // Sorted ids of earlier imports, from this source and from the others.
+  // The sorted key ids that earlier imports recorded, from this source (own_) and from other
+  // sources (others_).
   std::vector<Id> own_;
   std::vector<Id> others_;
   uint64_t ids_left_ = 0;

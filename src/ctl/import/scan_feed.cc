@@ -34,7 +34,8 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr size_t kPageKeys = 500;
-// Beyond this many notified keys, a rescan replaces the notifications.
+// If more keys than this are waiting to be copied, further notifications are dropped and a rescan
+// finds the changes instead.
 constexpr size_t kDirtyKeysMax = 1'000'000;
 // Minimum time between rounds, so that a hot key is not read after each of its writes.
 constexpr int64_t kRoundIntervalNs = 100'000'000;
@@ -43,7 +44,7 @@ constexpr int64_t kRescanRestNsMin = 1'000'000'000;
 
 using DbKey = std::pair<uint64_t, std::string>;
 
-// Returns the counter with which a write mark begins (ScanFeed::ReadWriteMark), or 0.
+// Returns the write counter at the start of a string from ScanFeed::ReadWriteMark, or 0.
 uint64_t WriteCount(const std::string& mark) { return std::strtoull(mark.c_str(), nullptr, 10); }
 
 // Collects the names of changed keys from a server's keyspace notifications.
@@ -86,8 +87,8 @@ class DirtyKeys {
   void set_lost(bool lost) { lost_ = lost; }
 
  private:
-  // The channel is "__keyevent@DB__:EVENT" with the key as its text, or "__keyspace@DB__:KEY" with
-  // the event.
+  // Handles one notification. Either `channel` is "__keyevent@DB__:EVENT" and `text` is the key, or
+  // `channel` is "__keyspace@DB__:KEY" and `text` is the event.
   void Note(std::string_view channel, std::string text) {
     const size_t begin = channel.find('@') + 1;
     const size_t end = channel.find("__:", begin);
@@ -97,8 +98,8 @@ class DirtyKeys {
     std::string key(channel.substr(end + 3));
     if (channel.starts_with("__keyevent")) key.swap(text);
     if (text == "keymiss") return;  // Reads cause this event, including the feed's own.
-    // Many applications enable only the expired and evicted events, so these do not prove that
-    // writes are notified.
+    // Expired and evicted events do not prove that write notifications are enabled, because many
+    // applications enable only these two.
     if (text != "expired" && text != "evicted") heard_ = true;
     if (keys_.size() < kDirtyKeysMax) {
       keys_.emplace(db, std::move(key));
@@ -145,18 +146,20 @@ class ScanFeed final : public Feed {
     uint64_t scan = 0;  // The last scan during which the key existed.
   };
 
-  // Repeats `attempt` while it fails with kNetwork, within the limits of feed.h.
+  // Retries `attempt` while it fails with kNetwork. Gives up if the server refuses connections,
+  // after kReconnectNs (unless until_stopped is set), or after kReconnectAtStopNs when stopping.
   Status Retry(FunctionRef<Status()> attempt);
-  // Returns a text that changes with every write, or an empty one if the server has no such
-  // counter. Fails if the server has restarted or lost its master: it may be empty now, and a
-  // rescan would then empty Kiwi too.
+  // Returns the server's write mark: a string that changes with every write, or is empty if the
+  // server has no write counter. Fails if the server has restarted or lost its master, because it
+  // may now be empty, and a rescan would then empty Kiwi too.
   Result<std::string> ReadWriteMark();
   // Passes all keys of the server to `visit`, a page at a time.
   Status ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit);
   Status CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> begin);
   Status ListLibraries();
 
-  // Handles the notifications, and rescans if they have proven incomplete.
+  // Copies the keys named by notifications, and rescans if the notifications turn out to be
+  // incomplete.
   Status RunRound();
   void Report(bool close);
   // Rescans unless the server has taken no write since the last call.
@@ -173,7 +176,8 @@ class ScanFeed final : public Feed {
   Fingerprint Recorded(uint64_t db, const std::string& key);
   void Record(uint64_t db, const std::string& key, const KeyState& state, KeyDigest digest);
   bool SameExpiry(int64_t a_ms, int64_t b_ms) const;
-  // Returns false if the key has merely expired, or has changed its encoding or idle times.
+  // Returns true if a client has written the key since `old` was taken. Expiry, a new encoding and
+  // changed idle times do not count as writes.
   bool WasWritten(const Fingerprint& old, const KeyState& state, KeyDigest digest) const;
   // Reports a key once, and ignores it from then on.
   Status GiveUp(const DbKey& key, const std::string& why);
@@ -315,7 +319,8 @@ Status ScanFeed::ListLibraries() {
     return {};
   }
   libraries_->Disown();
-  // A server that lacks PEXPIRETIME is older than functions, too.
+  // Do not warn if the server lacks PEXPIRETIME: it predates Redis 7.0, and so has no functions to
+  // copy.
   if (!reads_.durations) report_->Warn("no functions are copied: the source refuses FUNCTION LIST");
   return {};
 }
@@ -344,8 +349,8 @@ Status ScanFeed::RunRound() {
                         "reading all keys; set notify-keyspace-events to EA if you can");
     KIWI_RETURN_IF_ERROR(Rescan());
     scanned_mark_ = mark;
-    // Rest at least as long as the rescan took, so that rescans load the source for at most half of
-    // the time.
+    // Wait at least as long as the rescan took, so that the source is being rescanned at most half
+    // of the time.
     const int64_t now_ns = clock_->MonotonicNs();
     next_rescan_ns_ = now_ns + std::max(kRescanRestNsMin, now_ns - updated_ns);
   }
@@ -377,7 +382,7 @@ Status ScanFeed::ReportLateWrites() {
   const Status status = Verify();
   if (status.code() != StatusCode::kNetwork && status.code() != StatusCode::kUnavailable)
     return status;
-  // The keys can no longer be read, so the notifications are the only evidence.
+  // The source's keys can no longer be read, so rely on the notifications to report late writes.
   dirty_.Read();
   for (const DbKey& key : dirty_.keys()) ReportLate(key);
   return status;
@@ -390,8 +395,9 @@ Status ScanFeed::Verify() {
   KIWI_RETURN_IF_ERROR(UpdateDirtyKeys());
   if (!mark.empty() && mark == verified_mark_) return {};
   KIWI_RETURN_IF_ERROR(Rescan());
-  // Writes can leave all values as they were, such as a push and a pop. Only the counter reveals
-  // them. A replica also counts the keys that its master expires.
+  // Some writes leave all values unchanged, such as a push followed by a pop, and only the write
+  // counter reveals them. Skip this check on a replica, whose counter also includes keys expired by
+  // its master.
   if (verified_ && !is_replica_ && found == changes_ + reported_.size() &&
       WriteCount(mark) > WriteCount(verified_mark_)) {
     ++changes_;
@@ -458,9 +464,9 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
       if (payload_hash != 0) copied_[db][keys[i]].scan = scan_;
       continue;
     }
-    // After Verify, copy only keys that a client has written. The import may have released the
-    // expiry times by now (held_expiry.h). A copy would hold the key's time again, and only a copy
-    // that counts in changes_ leads to another release.
+    // After Verify, skip keys that no client has written. The import may already have released the
+    // expiry times (held_expiry.h), and copying a key holds its time again. Only client writes
+    // count in changes_ and trigger another release, so any other copy would stay held.
     if (verified_ && !WasWritten(old, state, DigestOf(state))) continue;
     if (after_cutover_) {
       ReportLate({db, keys[i]});

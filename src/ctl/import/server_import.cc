@@ -42,20 +42,21 @@ namespace {
 class Comparison {
  public:
   struct Options {
-    // Returns true if a key in Kiwi came from the source, which must then have it too. If null, the
-    // comparison does not look at the keys that only Kiwi has.
+    // Returns true if a key in Kiwi was imported from the source, in which case it must exist in
+    // the source too. If null, keys that exist only in Kiwi are not checked.
     std::function<bool(const std::string& key)> is_imported;
-    // Skips the keys that fail is_imported. They belong to other sources, and a shard would answer
-    // MOVED.
+    // Set if Kiwi merges several sources. Keys for which is_imported returns false are then not
+    // looked up in the source: they belong to other sources, and a source shard would answer MOVED.
     bool merges = false;
-    // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in
-    // Kiwi then expire later by the import's lag, which the comparison corrects.
+    // If `reads.durations` is set, the source predates Redis 7.0, and replicates relative TTLs
+    // instead of absolute times. Keys in Kiwi then expire late by the import's lag, which the
+    // comparison corrects.
     KeyReadOptions reads;
     const LibraryCopier* libraries = nullptr;  // Null unless the source lists its libraries.
-    // Runs before each page of keys. Its error ends the comparison.
+    // Called before each page of keys. Returning an error ends the comparison.
     std::function<Status(uint64_t compared)> on_page;
-    // With `reads.durations`, a key that the source lacks counts as expired if it is due in Kiwi
-    // within this time.
+    // Used only with `reads.durations`. A key that is missing from the source counts as expired if
+    // Kiwi's copy expires within this many milliseconds.
     int64_t lag_ms_max = 0;
   };
 
@@ -67,8 +68,8 @@ class Comparison {
         report_(report),
         clock_(clock) {}
 
-  // Reports each difference. Expiry times in Kiwi must still be held. kInvalidArgument means that a
-  // server has refused a command.
+  // Compares both sides, and reports each difference. Expiry times in Kiwi must still be held
+  // (held_expiry.h). Returns kInvalidArgument if a server refuses a command.
   Status Run();
   uint64_t compared() const { return compared_; }
   // Returns false until the source has answered its first reads. Kiwi is not asked before that.
@@ -91,7 +92,8 @@ class Comparison {
   Clock* const clock_;
   bool begun_ = false;
   uint64_t compared_ = 0;
-  uint64_t only_in_kiwi_ = 0;  // Keys that do not count as differences.
+  // The number of keys that exist only in Kiwi, but do not count as differences.
+  uint64_t only_in_kiwi_ = 0;
 };
 
 Status Comparison::Run() {
@@ -165,12 +167,13 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
                                    const std::vector<KeyState>& theirs,
                                    std::vector<KeyState>* ours) {
   std::vector<Command> commands;
-  std::vector<std::pair<size_t, int64_t>> corrections;  // Each command's key index and time.
+  // For each command, the index of its key and the corrected expiry time.
+  std::vector<std::pair<size_t, int64_t>> corrections;
   const int64_t due_ms = clock_->WallMs() + options_.lag_ms_max + kExpiryToleranceMs;
   for (size_t i = 0; i < keys.size(); ++i) {
-    // Treat a key that the source lacks as expired: a paused source hides expired keys, and sends
-    // no DEL for them. Kiwi's time is late by at most the import's lag, so a key with a later time
-    // has not expired.
+    // Treat a key that is missing from the source as expired, because a paused source hides expired
+    // keys without sending a DEL. However, Kiwi's expiry time is late by at most the import's lag,
+    // so a key that is due after `due_ms` cannot have expired.
     if (theirs[i].payload.empty() && (*ours)[i].expires_at_ms > due_ms) continue;
     const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
     if (wanted_ms == 0 || (*ours)[i].expires_at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
@@ -207,12 +210,12 @@ Status Comparison::CompareLibraries() {
 
 using Feeds = std::vector<std::unique_ptr<Feed>>;
 
-// Watches the paused source of a cutover while its clients move. A late write is reported and not
-// forwarded, because Kiwi may have a newer value.
+// Watches the paused source after a cutover, while its clients move to Kiwi. If the source still
+// takes a write, the write is reported instead of forwarded, because Kiwi may have a newer value.
 class CutoverWatch {
  public:
-  // `fence` must be committed, and Kiwi must have all that `feeds` and `users` have found so far.
-  // `users` may be null. `feeds` has one feed for each server of `source`.
+  // `fence` must be committed, and all changes that `feeds` and `users` have found so far must
+  // already be in Kiwi. `users` may be null. `feeds` has one feed for each server of `source`.
   CutoverWatch(SourceCluster* source, const Feeds* feeds, UserCopier* users, SourceFence* fence,
                ImportReport* report, Clock* clock)
       : source_(source),
@@ -222,9 +225,9 @@ class CutoverWatch {
         report_(report),
         clock_(clock) {}
 
-  // Returns once no application is connected to the source, or after one last check once `stop` is
-  // set. Without `wait`, it checks only once. Returns kAborted if the source may have taken writes
-  // that it cannot list.
+  // Returns once no application is connected to the source. If `stop` becomes set, returns after
+  // one last check. If `wait` is false, checks only once. Returns kAborted if the source may have
+  // taken writes that cannot be listed.
   Status Run(bool wait, const std::atomic<bool>& stop);
 
  private:
@@ -370,11 +373,11 @@ class ServerImport {
   // Sets info_ and in_cluster_.
   Status ReadSourceInfo();
   void MakeFence(bool whole_cluster);
-  // Checks both sides, and changes neither.
+  // Checks the source and the target before the import, without modifying either.
   Status Check();
   // Refuses a source that cannot be imported in the requested way.
   Status CheckSource(SourceServer* source, const std::string& info);
-  // Refuses to pause or unpause a server whose reply to INFO shows a replica.
+  // Fails if this INFO reply comes from a replica and the import is to pause or unpause the source.
   Status CheckIsMaster(const std::string& info) const;
   // Refuses a cutover unless the whole source can be fenced.
   Status CheckFence();
@@ -382,7 +385,8 @@ class ServerImport {
   // remaining replicas to the fence.
   Status CheckReplicas();
   Status CheckUsers(const std::string& default_password);
-  // Reports the users that the first master lacks and another one has.
+  // ACL users are copied only from the first master, so this reports the users that exist only on
+  // other masters.
   Status CheckOtherUsers();
 
   // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
@@ -391,7 +395,8 @@ class ServerImport {
   Status Follow();
   Status CatchUp();
   Status CatchUpFully();
-  // Copies the changes of users. Only the `last` call fails if the source does not list them.
+  // Copies ACL user changes from the source. If its users cannot be read, fails when `last` is
+  // true, and otherwise only warns.
   Status UpdateUsers(bool last);
   // Keeps the feeds' connections alive while the import is busy elsewhere.
   void KeepAlive();
@@ -400,7 +405,7 @@ class ServerImport {
   Status CheckNotStopped() const;
   // Checks that Kiwi has all data of the source, and that the source takes no more writes.
   Status Verify();
-  // Pause and ObserveQuiet catch up for the last time, and set final_changes_.
+  // Pause and ObserveQuiet each perform the final catch-up, and then set final_changes_.
   Status Pause();
   Status ObserveQuiet();
   Status Compare();
@@ -408,8 +413,8 @@ class ServerImport {
   Status CheckNoWrites();
   // Fails if the source has taken a write, failed over or moved a slot since Pause.
   Status CheckPauseHeld();
-  // Pauses the source for 24 hours. If the short pause has lapsed before that, it fails and lets
-  // the source take writes again.
+  // Pauses the source for 24 hours. If the preceding short pause has lapsed, fails and lets the
+  // source take writes again.
   Status Commit();
 
   uint64_t Changes() const;
@@ -439,7 +444,7 @@ class ServerImport {
   // The addresses and ids by which a later import recognises the source.
   std::set<std::string> source_names_;
   bool lists_libraries_ = false;
-  std::string info_;  // The named server's INFO before the import.
+  std::string info_;  // The INFO reply of the server on the command line, from before the import.
   bool in_cluster_ = false;
   bool paused_ = false;
   int64_t began_ns_ = 0;
@@ -465,11 +470,11 @@ Status ServerImport::Run() {
         (source_.several() ? ". Keys of slots that moved meanwhile can be missing too" : "") +
         "; only --follow and --cutover compare");
   }
-  // Release the source now unless the cutover can still succeed, because ImportTarget::End can take
-  // minutes.
+  // Unless the cutover can still succeed, let the source's pause expire now rather than after
+  // ImportTarget::End, which can take minutes.
   if (paused_ && (!status.ok() || !Arrived())) fence_->Release();
   if (const Status ended = target_->End(); status.ok()) status = ended;
-  // A pause does not stop ACL changes.
+  // Copy the ACL users once more, because CLIENT PAUSE does not block ACL changes.
   if (status.ok() && follows()) status = UpdateUsers(/*last=*/true);
   if (status.ok() && users_) status = users_->CopyAll();
   if (status.ok() && follows() && !options_.cutover) status = CheckReplicas();
@@ -477,8 +482,8 @@ Status ServerImport::Run() {
   target_->SetKeepAlive({});
   const bool finished = status.ok() && follows() && Arrived();
   if (finished) {
-    // Replicas may have attached since Check, and the first PSYNC changes a master's replication
-    // id.
+    // Collect the source's names again: replicas may have attached since Check, and the first PSYNC
+    // changes a master's replication id.
     source_names_.merge(replicas_.Names());
     if (fence_) source_names_.merge(fence_->Names());
     target_->RecordMigration(source_names_);
@@ -512,15 +517,15 @@ Status ServerImport::Unpause() {
   if (found.ok()) found = fence_->Survey(source_.servers());
   if (in_cluster_ && !SourceIsShard() && !fence_->States().empty())
     found = fence_->IncludeCluster();
-  // Ignore unreachable servers here: Recall fails for those that the fence's record lists as
-  // paused.
+  // Ignore unreachable servers here. Recall, below, fails if one of them is recorded as paused.
   if (fence_->recorded() && found.code() == StatusCode::kNetwork) found = {};
   if (const Status recalled = fence_->Recall(); found.ok()) found = recalled;
-  // Leave the Sentinels alone if no server can be released, or they would fail over from a paused
-  // master.
+  // If no server can be unpaused, return without touching the Sentinels. Otherwise they would fail
+  // over from a master that is still paused.
   if (fence_->States().empty())
     KIWI_RETURN_IF_ERROR(found.WithContext("the source may still be paused"));
-  // Other shards may have had cutovers of their own, and their clients may write to Kiwi.
+  // With --only-this-node, do not unpause other shards. They may have had their own cutovers, so
+  // their clients may already be writing to Kiwi.
   if (options_.only_this_node && fence_->HasOutsiders()) {
     fence_->DropOutsiders();
     if (fence_->States().empty()) {
@@ -585,7 +590,8 @@ Status ServerImport::Check() {
     }
   }
   std::set<std::string> names = source_names_;
-  // A promoted or restarted server remembers the replication id under which it got its data.
+  // Also check master_replid2, where a promoted or restarted server keeps its previous replication
+  // id.
   names.insert(InfoField(info_, "master_replid2"));
   KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(names));
   if (options_.cutover) {
@@ -633,7 +639,7 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
         "the source may count this import as a replica; raise min-replicas-to-write by one while "
         "it follows");
   }
-  // No replica can replace a node of Kiwi.
+  // Replicas of a Kiwi source are not tracked, because none of them can be promoted in its place.
   if (follows() && !SourceIsKiwi()) replicas_.Track(source, info);
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
   KIWI_RETURN_IF_ERROR(CheckIsMaster(info));
@@ -761,7 +767,8 @@ Status ServerImport::Follow() {
             "from the source. If no client writes to Kiwi yet, start again with --flush"};
   }
   target_->Summarize();
-  // A scan writes whole keys, which is idempotent. Replicated commands are not.
+  // Requests may be repeated only if all feeds are scan feeds. These write whole keys, which is
+  // idempotent, whereas replicated commands are not.
   target_->pipeline().SetRepeatable(scan_feeds_ == feeds_.size());
   // Feed::Step waits only for its own server, so keep the wait short if several feeds take turns.
   const int64_t wait_ms = source_.several() ? 2 : 200;
@@ -783,7 +790,7 @@ Status ServerImport::Follow() {
     was_close = close;
   }
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  return CatchUp();  // Keeps the pause short.
+  return CatchUp();  // Catching up now keeps a cutover's pause short.
 }
 
 Status ServerImport::CatchUp() {
@@ -816,9 +823,10 @@ Status ServerImport::Verify() {
 
 Status ServerImport::Pause() {
   KIWI_RETURN_IF_ERROR(CheckFence());
-  KIWI_RETURN_IF_ERROR(CatchUp());  // The check takes time, which must not lengthen the pause.
+  // Catch up on the writes that arrived during CheckFence, so that they do not lengthen the pause.
+  KIWI_RETURN_IF_ERROR(CatchUp());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  paused_ = true;  // A failed Hold may have paused some servers.
+  paused_ = true;  // Set before Hold, which may pause some servers even if it fails.
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
   PrintNote("writes on the source are paused");
   KIWI_RETURN_IF_ERROR(CatchUpFully());
@@ -867,15 +875,17 @@ Status ServerImport::Commit() {
   Status status = CheckPauseHeld();
   if (status.ok()) status = CheckNotStopped();
   if (status.ok()) {
-    // Announce the long pause first, so that even kill -9 cannot leave one that the operator does
-    // not know of.
+    // Announce the 24-hour pause before starting it, so that the operator knows about it even if
+    // this process is killed.
     PrintNote(
         "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
         "import --unpause undoes that");
-    const bool paused_before = fence_->HasEarlierCommit();  // Undo would lift its pause too.
+    // If an earlier cutover has paused the source, Undo must not be called, because it would lift
+    // that pause too.
+    const bool paused_before = fence_->HasEarlierCommit();
     status = CannotFence(fence_->Commit());
-    // Only this check proves the cutover: until now, the pause could lapse and a Sentinel could
-    // promote a replica.
+    // Check again after Commit, because until then the short pause could have lapsed, or a Sentinel
+    // could have promoted a replica.
     if (status.ok()) status = CheckPauseHeld();
     if (!status.ok() && (paused_before || !fence_->Undo().ok()))
       PrintNote("a part of the source may stay paused: see --unpause");
@@ -906,7 +916,8 @@ Status ServerImport::Compare() {
                               .reads = SourceReads(),
                               .libraries = lists_libraries_ ? &target_->libraries() : nullptr,
                               .on_page = show};
-  // A key that Kiwi had before may hold a client's write, so it must not expire early.
+  // Allow for the import's lag only if Kiwi started empty. Otherwise a key may hold a client's
+  // write, and the comparison must not expire it early.
   if (target_->starts_empty()) options.lag_ms_max = (clock_->MonotonicNs() - began_ns_) / 1'000'000;
   const ImportJournal& journal = target_->journal();
   if (!options.merges) {

@@ -1,6 +1,7 @@
-// Imports a running server, or all masters of a cluster: its users and data, then its changes. At
-// the end it compares both sides. Only a cutover pauses the source for that (docs/decisions/086);
-// --follow alone must instead verify that the source takes no more writes.
+// Imports from a running server, or from all masters of a cluster: first the ACL users and the
+// data, then the ongoing changes. Finally it compares the source with Kiwi. Only a cutover pauses
+// the source for the comparison (docs/decisions/086). With --follow alone, the import must instead
+// verify that the source is no longer taking writes.
 #pragma once
 
 #include "ctl/import/import.h"

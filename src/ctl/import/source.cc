@@ -139,7 +139,8 @@ Result<std::unique_ptr<Client>> SourceServer::Connect() const {
   return std::move(connection.client);
 }
 
-// No reply is due between calls, so a readable connection is one that the server has closed.
+// No reply is outstanding between calls, so a readable socket means that the server has closed the
+// connection.
 void SourceServer::DropClosedConnection() {
   if (client_ == nullptr) return;
   if (pollfd ready = {client_->fd(), POLLIN, 0}; poll(&ready, 1, 0) > 0) client_ = nullptr;
@@ -161,7 +162,8 @@ Result<std::string> SourceServer::RecognizeKiwi() {
 }
 
 Result<Replies> SourceServer::AskAll(uint64_t db, const std::vector<Command>& commands) {
-  constexpr int kAttempts = 20;  // Before each refusal, a node of Kiwi waits for a leader.
+  // A Kiwi node waits for a leader before it refuses a command, which lengthens each attempt.
+  constexpr int kAttempts = 20;
   for (int attempt = 1;; ++attempt) {
     KIWI_ASSIGN_OR_RETURN(Replies replies, AskOnce(db, commands));
     const auto refused = std::ranges::find_if(replies, client::IsTransientError);
@@ -279,7 +281,7 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) 
 
   std::vector<SourceAddress> found;
   std::vector<Address> refusing;
-  for (size_t next = 0;; ++next) {  // The list grows meanwhile.
+  for (size_t next = 0;; ++next) {  // replicas_ may grow during the loop.
     SourceAddress replica;
     {
       const MutexLock lock(mu_);
@@ -367,7 +369,8 @@ Result<std::vector<ListedNode>> ListNodes(SourceServer* server) {
 // master, or the server itself if it is a master.
 Result<std::string> ReadSlotEpoch(SourceServer* server, const ListedNode& owner, bool is_kiwi) {
   if (!is_kiwi) return owner.epoch;
-  // Kiwi's config epoch is its term, so use the name of its newest migration.
+  // Kiwi reports its Raft term as the config epoch, which does not track slot moves. Use the name
+  // of its newest slot migration instead.
   KIWI_RETURN_IF_ERROR(server->AwaitCluster());
   KIWI_ASSIGN_OR_RETURN(const Value list, server->Ask(0, {"CLUSTER", "GETSLOTMIGRATIONS"}));
   if (list.error) {
@@ -457,7 +460,8 @@ Status SourceCluster::CheckUnchanged() {
       const bool own = known == slots_.begin() + static_cast<ptrdiff_t>(i);
       return known != slots_.end() && (!must_lead || node.myself == own);
     };
-    // A master that no longer serves its slots may hide their keys.
+    // Check that the server's slots still have one owner, because a master may hide the keys of
+    // slots that it no longer serves.
     const auto owner = std::ranges::find(nodes, slots_[i], &ListedNode::slots);
     std::string epoch;
     if (owner != nodes.end()) {

@@ -20,7 +20,8 @@
 
 namespace kiwi::ctl {
 
-// The connections of an import have this name, which tells them from those of applications.
+// The client name of the import's connections, which distinguishes them from application
+// connections.
 inline constexpr char kImportClientName[] = "kiwi-ctl-import";
 
 // redis[s]://[[user]:password@]host[:port][/0]
@@ -30,8 +31,9 @@ struct SourceAddress {
   ServerIdentity identity = {};  // Verified by each connection.
 };
 inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
-// `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the
-// login. Errors repeat no part of the URL.
+// Parses a source URL. `connect` must have a TLS context if and only if IsTlsUrl(url). The
+// credentials come from the URL or from KIWI_IMPORT_AUTH. Error messages never quote the URL, which
+// may contain a password.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
 
 // Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the
@@ -49,28 +51,29 @@ class SourceServer final : public Queryable {
  public:
   explicit SourceServer(SourceAddress source) : source_(std::move(source)) {}
 
-  // Connects if necessary. Returns kNetwork if the server cannot be reached, and kUnavailable if it
-  // keeps loading, running a script or waiting for a leader.
+  // Connects if necessary. Returns kNetwork if the server is unreachable. Returns kUnavailable if,
+  // after retries, it is still loading, running a script or waiting for a leader.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
   // Returns a connection for the caller's own use. Hands over the connection that AskAll uses if
   // there is one, so that a plain import needs only one connection.
   Result<std::unique_ptr<client::Client>> TakeConnection();
-  // Lets the next call connect again if the server has closed the idle connection for its
-  // `timeout`. That may reach another process, so do not call this in the middle of a scan.
+  // Drops the connection if the server has closed it because of its idle `timeout`, so that the
+  // next call reconnects. Do not call this during a scan, because the new connection may reach a
+  // different process.
   void DropClosedConnection();
   // Opens an additional connection.
   Result<std::unique_ptr<client::Client>> Connect() const;
   const SourceAddress& address() const { return source_; }
 
-  // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint. Later
-  // connections must reach the same node.
+  // Marks this server as a Kiwi node, and returns its ClusterFingerprint. Later connections must
+  // reach the same node. If the source is Kiwi, call this before other methods.
   Result<std::string> RecognizeKiwi();
   bool is_kiwi() const { return is_kiwi_; }
   // Waits until this Kiwi node has applied every write that its cluster has acknowledged. Returns
   // kUnavailable if it cannot.
   Status AwaitCluster();
-  // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is
-  // a replica.
+  // Returns true if this INFO reply comes from a replica. A Kiwi node never counts as one, because
+  // followers accept writes too.
   bool IsReplica(const std::string& info) const;
   // Returns kAborted if this reply to INFO shows a replica that has lost its master.
   Status CheckLink(const std::string& info) const;
@@ -90,24 +93,24 @@ class SourceServer final : public Queryable {
 };
 
 // Remembers every server that is ever seen in the source's replication tree, because a promoted
-// replica can take writes that the import does not get. A master's list alone proves nothing: it
+// replica could take writes that the import would miss. The master's replica list is not enough: it
 // omits replicas of replicas, forgets a replica that disconnects, and keeps one whose link has died
 // silently.
 //
-// A thread for each server reads its list once a second, so one server that hangs does not delay
-// the others. Only one thread may call the methods.
+// Each server has its own thread, which polls that server's replica list once a second, so a server
+// that hangs does not delay the others. Only one thread may call the methods.
 class ReplicaTracker {
  public:
   ReplicaTracker() = default;
   // Waits for the requests in flight.
   ~ReplicaTracker();
 
-  // Starts to track the tree below `root`, which must outlive the tracker. `info` is its reply to
-  // INFO.
+  // Starts tracking the replication tree below `root`, which must outlive the tracker. `info` is
+  // the root's INFO reply.
   void Track(SourceServer* root, const std::string& info);
-  // Asks every remembered server, and returns those that are replicas in the tree. Warns of those
-  // that cannot be asked. Returns kAborted if one has left the tree, or is no longer listed and
-  // refuses to answer.
+  // Queries every remembered server, and returns those that are still replicas in the tree. Warns
+  // about those that cannot be queried. Returns kAborted if a server has left the tree, or if it is
+  // no longer listed as a replica and refuses to answer.
   Result<std::vector<SourceAddress>> Verify(ImportReport* report);
   // Returns the tree's replication ids, the replicas' addresses, and the run ids that Verify has
   // seen.
@@ -146,8 +149,8 @@ struct ListedNode {
 
 // Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
 Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
-// Returns the slots that a node of a cluster does not attribute to another shard, or all if it
-// refuses CLUSTER NODES.
+// Returns all slots except those that the server's CLUSTER NODES assigns to other shards. If the
+// server refuses that command, returns all slots.
 Result<shards::SlotSet> ReadServedSlots(SourceServer* server);
 
 // The server that the operator has named, or all masters of its cluster. Commands without keys go
@@ -156,11 +159,12 @@ class SourceCluster final : public Queryable {
  public:
   explicit SourceCluster(const SourceAddress& named) { servers_.emplace_back(named); }
 
-  // Replaces the named server by the masters that have slots, unless it has all keys itself. Call
-  // this once, for a server in cluster mode.
+  // Replaces the server given on the command line with all masters that own slots, unless that
+  // server holds all keys itself. Call this once, and only for a server in cluster mode.
   Status FindMasters(bool is_kiwi);
   // Fails if a slot is migrating, is not served, or has changed its master or epoch since the first
-  // call. The streams of two masters have no common order, so a key that has moved may be missing.
+  // call. The replication streams of two masters are not ordered relative to each other, so a key
+  // that moved between them could be missing in Kiwi.
   Status CheckUnchanged();
 
   std::deque<SourceServer>& servers() { return servers_; }

@@ -26,7 +26,7 @@ namespace kiwi::ctl {
 
 namespace {
 
-// Existing keys are compared in batches of this size. Each key counts as at least kKeyBytesMin.
+// Existing keys are compared in batches of kBatchBytes. Each key counts as at least kKeyBytesMin.
 constexpr size_t kBatchBytes = size_t{4} << 20;
 constexpr size_t kKeyBytesMin = size_t{8} << 10;
 
@@ -107,8 +107,9 @@ Status KeyLoader::Flush() {
   return CompareExisting();
 }
 
-// Holds the expiry times of existing keys that equal the source's. Otherwise a key could expire in
-// Kiwi before a command that extends its TTL arrives (held_expiry.h).
+// Applies HeldTime to the expiry times of keys that already exist in Kiwi with the same value as in
+// the source. Otherwise such a key could expire before a command that extends its TTL arrives
+// (held_expiry.h).
 Status KeyLoader::HoldEqual(uint64_t db, const Existing& existing) {
   std::vector<std::string> keys;
   std::vector<const KeyState*> wanted;
@@ -306,8 +307,8 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   return false;
 }
 
-// --yes does not override this check, because a command from the shell's history or a repeated job
-// already has that flag.
+// --yes does not override this check, because a command that is rerun by accident, from the shell
+// history or by a repeated job, would already have that flag.
 Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
   const StateFile migrated = MigratedSources();
   const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };

@@ -26,16 +26,18 @@ namespace kiwi::ctl {
 // Returns the name of an entry for messages.
 std::string EntryName(const rdb::FileEntry& entry);
 
-// Restores keys in Kiwi.
+// Restores keys in Kiwi. Not thread-safe.
 //
-// Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it
-// restore a key that an earlier import has copied, because a client may have deleted it since. Both
-// kinds count as imported if they equal the entry, and are reported otherwise. Not thread-safe.
+// Unless told to replace keys, it skips two kinds: keys that exist in Kiwi, because Kiwi's value
+// may be newer, and keys that an earlier import has copied, because a client may have deleted them
+// since. A skipped key counts as imported if Kiwi's copy equals the source's, and is reported
+// otherwise.
 class KeyLoader {
  public:
   struct Options {
     bool replace_keys = false;
-    bool hold_expiry = false;  // Commands will follow; see held_expiry.h.
+    // Set if commands will be replayed after the keys; see held_expiry.h.
+    bool hold_expiry = false;
   };
   struct Counts {
     std::map<uint64_t, uint64_t> keys;  // Imported keys by database.
@@ -48,12 +50,12 @@ class KeyLoader {
   KeyLoader(ShardedPipeline* pipeline, ImportJournal* journal, ImportReport* report, Clock* clock)
       : pipeline_(pipeline), journal_(journal), report_(report), clock_(clock) {}
 
-  // Applies to later entries.
+  // Sets the options for entries that are added from now on.
   void Configure(const Options& options) { options_ = options; }
   Status Add(rdb::FileEntry entry);
   // Waits until all entries are stored or reported.
   Status Flush();
-  // Handles the pipeline's answer to a request with is_key.
+  // Handles Kiwi's reply to a RESTORE from this loader (a request with is_key set).
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
 
   const Counts& counts() const { return counts_; }
@@ -80,14 +82,16 @@ class KeyLoader {
   size_t existing_bytes_ = 0;
 };
 
-// A source's requirements of the cluster, as far as they are known in advance.
+// The requirements that a source places on the target cluster, as far as they are known in advance.
 struct ImportNeeds {
-  std::string source;      // The source's name in the state files, without a password.
-  bool is_server = false;  // Unlike an address, a path may stand for other data each time.
+  std::string source;  // The source's name in the state files, without a password.
+  // True for a server, and false for a file. Unlike a server address, the same path may refer to
+  // different data in each import.
+  bool is_server = false;
   std::set<uint64_t> databases;
   uint64_t keys = 0;
   uint64_t memory_bytes = 0;
-  bool replays = false;  // Commands follow the keys.
+  bool replays = false;  // Commands will be replayed after the keys are loaded.
 };
 
 // The cluster that receives an import. Call Connect, Check and Begin in this order, then add data,
@@ -98,16 +102,17 @@ class ImportTarget {
   ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop, ImportReport* report,
                Clock* clock);
 
-  // Connects, takes the lock of LockCluster, and reads INFO. If the cluster demands a password and
-  // none was given, an earlier import may have copied it, so `source_password` is tried.
+  // Connects to the cluster, locks out other imports (LockCluster), and reads INFO. If the cluster
+  // requires a password and none was given, tries `source_password`, because an earlier import may
+  // have copied the source's password to the cluster.
   Status Connect(const std::string& source_password);
-  // Returns true if a shard, or the cluster, has this ClusterFingerprint.
+  // Returns true if the target cluster or one of its shards has this ClusterFingerprint.
   bool HasFingerprint(const std::string& text) const { return shard_fingerprints_.contains(text); }
-  // Returns true if the leader of a shard, or of the cluster, has this master_replid.
+  // Returns true if any leader in the target cluster has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
-  // Returns true if a follower has this master_replid, which differs between the nodes. A follower
-  // that does not answer is skipped; kMismatch means that another server answers in its place. Call
-  // this after Connect.
+  // Returns true if any follower in the target cluster has this master_replid; each node has its
+  // own. Skips followers that do not answer. Returns kMismatch if a different server answers at a
+  // follower's address. Call this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
   // Fails if a migration to this cluster has already finished, because clients may have written to
   // it since. The exception is an import with --only-this-node that adds another source. `names`
@@ -118,10 +123,11 @@ class ImportTarget {
   // Deletes the journal unless a later import needs it, and releases the lock. Call this last, and
   // only after a success.
   void Finish();
-  // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
+  // Checks that the cluster can take the data, without modifying it. May prompt for confirmation on
+  // the terminal.
   Status Check(const ImportNeeds& needs);
-  // Flushes the cluster if that was asked for, and may ask again if keys or libraries have come
-  // since Check.
+  // Starts the import, and runs FLUSHALL if --flush was given. May prompt for confirmation again if
+  // keys or libraries were added to the cluster since Check.
   Status Begin();
   // Adds a key or a function library. A library is attributed to the server of the newest replayer,
   // and is sent to Kiwi by the next LibraryCopier::Copy.
@@ -131,18 +137,18 @@ class ImportTarget {
   Status Flush();
   // Releases held expiry times, and reports possible evictions. Call this after errors, too.
   Status End();
-  // Releases the held times that an earlier import has left.
+  // Restores the real expiry times that an earlier import has left held (held_expiry.h).
   Status ReleaseTimes();
   // Prints the totals on standard output.
   void Summarize() const;
 
-  // Sets a function that runs about once a second while the cluster is busy. It must not use the
-  // cluster.
+  // Sets a callback that runs about once a second while the import is waiting for the target
+  // cluster. The callback must not send commands to that cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;
-  // Returns true if users and libraries may be copied again although an earlier import has copied
-  // them. Call this after Begin.
+  // Returns true if ACL users and function libraries may be copied again, even if an earlier import
+  // has already copied them. Call this after Begin.
   bool starts_afresh() const;
   bool begun() const { return begun_; }
   const std::string& cluster_id() const { return cluster_id_; }
@@ -160,10 +166,11 @@ class ImportTarget {
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
-  // Fails unless the operator accepts the loss of keys and libraries by --flush or --replace.
+  // Fails unless the operator confirms that --flush or --replace may destroy existing keys and
+  // libraries.
   Status ConfirmLoss();
   StateFile MigratedSources() const { return {"cutover-" + cluster_id_, report_}; }
-  // Returns true if Kiwi demands a password that was not given, and accepts this one.
+  // Returns true if Kiwi requires a password, none was given, and `password` is accepted.
   bool NeedsPassword(const std::string& password) const;
   Status NoteMembers(Queryable* shard);
   // Returns the replies of all shards to INFO.

@@ -34,7 +34,8 @@ std::map<std::string, UserRules> ParseUsers(const Value& list) {
     if (!(words >> word >> name)) continue;
     UserRules& rules = users[name];
     while (words >> word) {
-      // Before 7.2, Redis lists subcommands as they were typed.
+      // Convert command rules to lower case, because Redis before 7.2 lists subcommands as they
+      // were typed.
       const char sign = word[word.starts_with('(') ? 1 : 0];
       rules.push_back(sign == '+' || sign == '-' ? AsciiLower(word) : word);
     }
@@ -42,7 +43,7 @@ std::map<std::string, UserRules> ParseUsers(const Value& list) {
   return users;
 }
 
-// Returns a line of the record without its source.
+// Returns the "NAME HASH" prefix of the state file line that records this version of the user.
 std::string UserVersion(const std::string& name, const UserRules& rules) {
   uint64_t hash = 0;
   for (const std::string& rule : rules) hash = Hash64(rule, hash);
@@ -78,8 +79,9 @@ bool IsUnrestricted(const UserRules& rules) {
   return MayDoEverything(rules) && !HasRule(rules, "resetchannels");
 }
 
-// Removes the rules that name a command or a category which Kiwi does not have. Such rules have no
-// effect. A rule may be the first or the last word of a selector.
+// Removes the ACL rules that name a command or category unknown to Kiwi, where they would have no
+// effect. A rule that is the first or last word of a selector also carries the selector's
+// parenthesis.
 Result<UserRules> WithoutUnknownCommands(Queryable* kiwi, UserRules rules, ImportReport* report) {
   KIWI_ASSIGN_OR_RETURN(const Value categories, kiwi->Ask(0, {"ACL", "CAT"}));
   for (std::string& rule : rules) {
@@ -295,8 +297,8 @@ void ReportPendingUsers(StateFile record, ImportReport* report) {
 }
 
 bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
-  // Do not let the record decide whether `default` is copied. A record that is older than the
-  // cluster would leave that user without a password.
+  // Ignore the state file when deciding whether to copy `default`. If the file predates the
+  // cluster, trusting it would leave `default` without a password.
   if (name == kDefaultUser) {
     if (!NeedsNoPassword(rules) || IsUnrestricted(before_[name])) return false;
     const bool is_new = rules != before_[name] && Recorded(UserVersion(name, rules)).empty();
@@ -321,10 +323,10 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
   return true;
 }
 
-// For a user that an import once copied and that Kiwi now keeps (IsKept), describes the rights that
-// the source has revoked since, and records the current grants. The record holds every grant that
-// the source has had, and the copied restrictions that it still has. So changes made only in Kiwi
-// are not reported.
+// Describes the permissions that the source has revoked since an import copied this user, and
+// records the source's current grants. Used for users that are no longer overwritten in Kiwi (see
+// IsKept). The state file holds every grant that the source has ever had, and the copied
+// restrictions that it still has, so changes made only in Kiwi are not reported.
 std::string UserCopier::FindRevoked(const std::string& name, const Rules& rules) {
   if (Recorded(name + " ").empty()) return {};
   std::string revoked;
@@ -415,8 +417,8 @@ Status UserCopier::RecordUnknownRules(const std::string& name, const Rules& rule
   return {};
 }
 
-// Erases the versions and restrictions that the source no longer has, so that they count as new if
-// they return.
+// Erases from the state file the versions and restrictions of this user that the source no longer
+// has, so that they count as new if they reappear.
 void UserCopier::ForgetOutdated(const std::string& name, const Rules& rules) {
   for (const std::string& line : Recorded(name + " ")) {
     if (IsFromSource(line) && line != OwnerLine(name) &&

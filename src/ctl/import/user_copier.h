@@ -1,4 +1,4 @@
-// Copies the ACL users of a running source to Kiwi, which replication does not do.
+// Copies the ACL users of a running source to Kiwi. The replication stream does not include them.
 #pragma once
 
 #include <map>
@@ -12,13 +12,14 @@
 
 namespace kiwi::ctl {
 
-// The copier never removes password protection: Kiwi keeps its `default` user and the import's own
-// user if they have one, and no other user becomes `nopass`. Not thread-safe.
+// The copier never removes password protection. If Kiwi's `default` user or the user that the
+// import logs in as has a password, that user is left unchanged. No other user is changed to
+// `nopass`. Not thread-safe.
 class UserCopier {
  public:
   struct Options {
     std::string source_name;         // Without spaces.
-    std::string default_password;    // The source's, if known.
+    std::string default_password;    // The password of the source's default user, if known.
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
   };
 
@@ -31,19 +32,20 @@ class UserCopier {
         options_(std::move(options)),
         report_(report) {}
 
-  // Reads the users of both sides, and changes nothing. Call this first. If a side refuses, that is
-  // reported, and the other methods do nothing.
+  // Reads the ACL users of the source and of Kiwi, without modifying them. Call this first. If
+  // either server refuses to list its users, this is reported, and the other methods then do
+  // nothing.
   Status Check();
   // Lets Copy overwrite the users that earlier imports have copied.
   void AllowOverwrite() { overwrites_ = true; }
-  // Reads the source's users again. After an error, Kiwi may keep rights that the source has
-  // revoked.
+  // Reads the source's ACL users again. If this fails, Kiwi may keep permissions that the source
+  // has revoked.
   Status Refresh();
   // Brings Kiwi's users up to date, except for changes that could lock the import out.
   Status Copy();
   // Copies every change, even one that locks the import out of Kiwi.
   Status CopyAll();
-  // Calls Refresh, and reports each change instead of copying it. Does not use Kiwi.
+  // Calls Refresh, and reports each ACL change instead of copying it. Sends nothing to Kiwi.
   Status ReportLateChanges();
 
  private:
@@ -54,8 +56,8 @@ class UserCopier {
   bool KeepsAccess(const std::string& name, const Rules& rules) const;
   bool HadPassword(const std::string& name) const;
   bool IsKept(const std::string& name) const;
-  // Reports and returns true if the copy could undo an operator's change in Kiwi, or another
-  // source's.
+  // Returns true, and reports it, if the user must be left unchanged because copying it could undo
+  // a change that the operator or an import from another source has made in Kiwi.
   bool YieldsToKiwi(const std::string& name, const Rules& rules);
   bool IsHandled(const std::string& name, const Rules& rules) const;
   Status ListKiwi();
@@ -72,7 +74,7 @@ class UserCopier {
   // Returns the lines of record_ that start with `prefix`.
   std::vector<std::string> Recorded(const std::string& prefix) const;
   bool IsFromSource(const std::string& line) const;
-  // Returns true if another source has this user too, and this import may not overwrite it.
+  // Returns true if this import may not overwrite the user because another source has it too.
   bool IsShared(const std::string& name) const;
 
   Queryable* const source_;
@@ -92,15 +94,18 @@ class UserCopier {
   Users listed_;       // Kiwi's users at the last ACL LIST.
   Users wanted_;       // The source's users.
   Users copied_;       // The source's users at the last Copy.
-  Users handled_;      // The versions that were copied or reported. A failed removal has no rules.
+  // The user definitions that were already copied or reported. A user whose removal failed has an
+  // entry without rules.
+  Users handled_;
   std::set<std::string> written_;  // The names that SetUser has written since the last ACL LIST.
 };
 
-// Returns the record of the users that imports from any source have copied to a cluster
-// (docs/decisions/067).
+// Opens the state file that lists the ACL users which imports from any source have copied to this
+// cluster (docs/decisions/067).
 StateFile OpenUserRecord(const std::string& cluster_id, ImportReport* report);
 
-// Reports, once, the users that an interrupted import had left to UserCopier::CopyAll.
+// Reports the ACL users that an interrupted import had deferred to UserCopier::CopyAll and never
+// copied. Each is reported only once.
 void ReportPendingUsers(StateFile record, ImportReport* report);
 
 }  // namespace kiwi::ctl

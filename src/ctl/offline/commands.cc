@@ -91,7 +91,8 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   command.feature_level = envelope.feature_level;
 
   raft::RecordReader reader;
-  size_t unguarded_bytes = 0;  // Bytes left after the records of the current user.
+  // The size of `in` at the point where the records covered by the current guard end.
+  size_t unguarded_bytes = 0;
   while (reader.Next(&in)) {
     if (reader.kind() == raft::RecordKind::kGuard) {
       command.user = reader.guard().user;
@@ -117,7 +118,7 @@ std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
   return commands::RedactedArgs(*known, args);
 }
 
-// Visits the entries from `first` to `last` that the log has, until `visit` returns an error.
+// Calls `visit` for each log entry from `first` to `last` that exists. Stops at the first error.
 Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogIndex last,
                     FunctionRef<Status(const raft::Entry&)> visit) {
   const raft::LogIndex end = std::min(last, log.LastIndex()) + 1;
@@ -137,8 +138,8 @@ Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedC
   return status.ok() ? status : status.WithContext(fmt::format("entry {}", entry.index));
 }
 
-// Returns one line, without passwords or their hashes. Unless `whole` is set, long or many
-// arguments are shortened.
+// Formats a logged command as one line, without passwords or password hashes. Unless `whole` is
+// true, long arguments and long argument lists are truncated.
 std::string DescribeCommand(const LoggedCommand& command, bool whole = false) {
   std::string line =
       fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
@@ -167,8 +168,8 @@ Json JsonOfCommand(const LoggedCommand& command) {
           {"args", WithoutSecrets(command.args)}};
 }
 
-// Returns true if the command, or the one that it wraps, has this name in any case. The log has one
-// form for all script calls, so a name such as EVAL matches all of them.
+// Returns true if the command, or the command that it wraps, has this name, ignoring case. All
+// script calls are logged in the same form, so a name such as EVAL matches all of them.
 bool HasName(const LoggedCommand& command, std::string_view name) {
   const std::string_view inner = commands::InnerArgs(command.args)[0];
   const std::string lower = AsciiLower(name);
@@ -306,17 +307,18 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
   return {};
 }
 
-// Finds the logged commands that mention a word, such as FLUSHALL, in any case. The log holds a
-// script's call, but not the commands that the script runs. So a call also matches if the text of
-// its script or library has the word.
+// Finds the logged commands that contain a word, such as FLUSHALL, ignoring case. The log holds
+// script calls, but not the commands that the scripts run. A script call therefore also matches if
+// the source code of its script or library contains the word.
 class TextSearch {
  public:
   explicit TextSearch(std::string_view word);
 
-  // Learns the scripts and libraries that the checkpoint stores.
+  // Searches the scripts and libraries stored in the checkpoint, so that later calls to them can
+  // match.
   Status AddPrograms(const keyspace::CheckpointFile& checkpoint);
-  // Returns true on a match. Also remembers scripts and libraries, so pass all commands in log
-  // order.
+  // Returns true if the command matches. Also tracks the scripts and libraries that commands load,
+  // so the caller must pass every command, in log order.
   bool Matches(const LoggedCommand& command);
 
  private:
@@ -404,7 +406,7 @@ class LogPrinter {
   Status Print(const raft::Entry& entry) {
     return ForEachCommand(entry, [this](const LoggedCommand& command) {
       if (!Passes(command)) return Status();
-      // A log has millions of lines, so the text is not flushed after each.
+      // Use puts for text output, to avoid a flush after each of possibly millions of lines.
       const bool written = JsonEnabled()
                                ? PrintEvent("", JsonOfCommand(command))
                                : std::puts(DescribeCommand(command, filter_.whole).c_str()) >= 0;
@@ -554,18 +556,20 @@ class Rebuild {
                                     keyspace::LockMode::kExclusive);
     const auto earlier = keyspace_.records().Find(kSalvageRecord);
     keyspace_.records().Set(kSalvageRecord, (earlier ? *earlier : "") + left_out_);
-    keyspace_.checksum().Restart(meta_.index);  // The data no longer follow from the log.
+    // Restart the checksum, because dropping keys has changed the data outside the log.
+    keyspace_.checksum().Restart(meta_.index);
   }
 
   const StoredCheckpoint from_;
-  raft::SnapshotMeta meta_;  // The last entry that the keyspace contains.
+  raft::SnapshotMeta meta_;  // The last entry that was applied to the keyspace.
   keyspace::Keyspace keyspace_;
   keyspace::Checkpointer checkpointer_;
   request::Applier applier_;
   std::string left_out_;  // A line for each dropped key.
 };
 
-// Writes a checkpoint of the source to `files`, and returns the lines about what it has left out.
+// Rebuilds the source's data as a checkpoint in `files`. Returns one line for each key that was
+// dropped.
 Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloadable_keys,
                                   storage::Files* files) {
   std::unique_ptr<StoppedNode> node;

@@ -9,7 +9,8 @@
 
 namespace kiwi::ctl {
 
-// Reads all of a data directory, a backup or an archive. The error has a line for each fault.
+// Reads and verifies a whole data directory, backup or archive. The error message has one line for
+// each problem found.
 Status CheckData(const OfflineSource& source);
 
 struct LogFilter {
@@ -17,8 +18,9 @@ struct LogFilter {
   raft::LogIndex to = raft::kNoLimit;
   std::string from_time;  // In UTC. Empty for no limit.
   std::string to_time;
-  std::string match;    // Text in the arguments or in the script. Empty for all.
-  std::string command;  // Empty for all.
+  // Text to search for in a command's arguments or script. Empty matches everything.
+  std::string match;
+  std::string command;  // The command name to match. Empty matches all commands.
   bool whole = false;   // Do not shorten long arguments.
 };
 
@@ -27,8 +29,8 @@ struct LogFilter {
 Status ListLog(const OfflineSource& source, const LogFilter& filter);
 
 // Loads the checkpoint of `source`, applies its whole log, and writes the result to the new file
-// `backup`, which appears only if it loads. Needs as much memory as a server. Prints the keys that
-// it drops.
+// `backup`. That file is created only if a server could load it. Needs as much memory as a server.
+// Prints the keys that it drops.
 Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup);
 
 }  // namespace kiwi::ctl

@@ -92,7 +92,7 @@ std::string CheckpointIn(const std::string& dir, const std::string& state) {
   return dir + "/" + state + "/" + keyspace::kCheckpointName;
 }
 
-// Returns the error with the path of the original in place of that of the copy.
+// Returns `error` with the path `copy` replaced by `original` in its message.
 Status WithOriginalPath(const Status& error, const std::string& copy, const std::string& original) {
   std::string message(error.message());
   for (size_t at = message.find(copy); at != std::string::npos;
@@ -148,7 +148,8 @@ Result<const raft::LogReader*> StoppedNode::OpenLog() {
   options.backend.path = log_copy_->path();
   options.backend.profile = storage::Profile::kLog;
   options.keys = place_.keys;
-  options.segment_bytes = 1 << 20;  // Opening creates spare segments, which nothing will fill.
+  // Use small segments, because opening the log creates spare segments that will never be written.
+  options.segment_bytes = 1 << 20;
   Result<std::unique_ptr<raft::DurableLog>> log = raft::OpenLog(options);
   if (!log.ok()) return WithOriginalPath(log.status(), log_copy_->path(), place_.log_path);
   log_ = *std::move(log);

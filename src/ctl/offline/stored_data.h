@@ -44,7 +44,8 @@ class ScratchDir {
  private:
   explicit ScratchDir(std::string path);
   const std::string path_;
-  storage::Descriptor alive_;  // A pipe. When it closes, the child removes the directory.
+  // A pipe to the cleanup child process, which removes the directory when the pipe closes.
+  storage::Descriptor alive_;
   pid_t child_ = -1;
 };
 
@@ -59,29 +60,29 @@ struct OfflineSource {
   bool IsDirectory() const;
 };
 
-// The data directory of a stopped node. No server can start on it while this object lives. Every
-// log engine writes when it opens a log, so this class opens a copy, which also checks the log
-// exactly as a start would. Not thread-safe.
+// The data directory of a stopped node. While this object exists, no server can start on the
+// directory. Opening a log modifies it with every log engine, so this class opens a copy of the
+// log. That also checks the log exactly as a server start would. Not thread-safe.
 class StoppedNode {
  public:
-  // Returns kBusy if a server uses the directory, and kConfig if a key is missing.
+  // Returns kBusy if a server is using the directory, and kConfig if an encryption key is missing.
   static Result<std::unique_ptr<StoppedNode>> Open(const OfflineSource& source);
 
   const datadir::DataLabel& label() const { return label_; }
   // Returns the storage::FileOwner that is needed to open the node's encrypted checkpoints.
   uint64_t owner() const { return label_.disk_id; }
-  // Prints a warning if the node may lack writes that it has acknowledged, although its files are
-  // intact.
+  // Prints a warning if the node's files are intact, but may still lack writes that the node has
+  // acknowledged.
   Status WarnOfLostWrites() const;
-  // Copies the log and opens the copy, which reads and checks all of it. Call this at most once.
-  // The log lives as long as this object.
+  // Copies the Raft log and opens the copy, which reads and verifies every entry. Call this at most
+  // once. The result is valid for the lifetime of this object.
   Result<const raft::LogReader*> OpenLog();
   // Returns the path of the checkpoint that the log belongs to. OpenLog must have succeeded.
   const std::string& checkpoint_path() const { return checkpoint_path_; }
-  // Returns kCorruption if the node itself has found that its data are wrong or incomplete,
-  // although its files are intact. OpenLog must have succeeded.
+  // Returns kCorruption if the node's files are intact, but the node has recorded that its data are
+  // wrong or incomplete. OpenLog must have succeeded.
   Status CheckTrusted() const;
-  // Returns the paths of the checkpoints of all state directories. This needs no log.
+  // Returns the checkpoint path of each state directory. Works without OpenLog.
   std::vector<std::string> ListCheckpoints() const;
 
  private:
@@ -96,17 +97,19 @@ class StoppedNode {
   std::string checkpoint_path_;
 };
 
-// Returns kCorruption if entries are missing between a checkpoint that ends at `applied_index` and
-// the log.
+// Returns kCorruption if there is a gap between `applied_index`, where the checkpoint ends, and the
+// start of the log.
 Status CheckLogContinues(const raft::LogReader& log, raft::LogIndex applied_index);
 
 // --- checkpoints and backups ---
 
-// The name of the keyspace record that has a line for each key that `kiwi-ctl salvage` has dropped.
+// The name of the keyspace record that lists the keys dropped by `kiwi-ctl salvage`, one per line.
 inline constexpr std::string_view kSalvageRecord = "salvage";
 
 struct StoredCheckpoint {
-  std::unique_ptr<ScratchDir> copy;  // Null unless the checkpoint is stored in a database.
+  // A temporary copy, needed only if a storage engine's database holds the checkpoint; otherwise
+  // null.
+  std::unique_ptr<ScratchDir> copy;
   std::unique_ptr<keyspace::CheckpointFile> file;
   datadir::CheckpointHost host;
 };
@@ -123,11 +126,12 @@ struct CheckpointReport {
   std::string salvage_record;
   shards::ShardState shard;
 
-  // Returns kCorruption, with a line for each key, if a server would not load the file.
+  // Returns kCorruption if a server would refuse to load the file. The message lists each
+  // unloadable key.
   Status Loads() const;
 };
-// Loads the file as a server would, but holds only one part of it in memory at a time. Any damage
-// other than an unloadable key is an error, which names the path.
+// Decodes the file as a server would, but holds only one part in memory at a time. Unloadable keys
+// are listed in the report. Any other damage is returned as an error that names the path.
 Result<CheckpointReport> InspectCheckpoint(const std::string& path,
                                            const std::shared_ptr<const storage::Keyring>& keys,
                                            storage::FileOwner owner = {});

@@ -40,8 +40,8 @@ Result<JoinToken> ReadRecord(const std::string& path) {
   return Status(StatusCode::kCorruption, path + " is not a bootstrap record");
 }
 
-// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are
-// uninitialized.
+// Returns a node that already belongs to a cluster, preferably one that is in service. Returns null
+// if all reachable nodes are uninitialized.
 const Surveyed* FindClusterMember(const std::vector<Surveyed>& nodes) {
   const Surveyed* member = nullptr;
   for (const Surveyed& node : nodes) {
@@ -118,8 +118,9 @@ std::string DescribeMargin(const Value& status, const Value& leaving) {
                      std::max<int64_t>(0, up - (voters / 2 + 1)));
 }
 
-// A learner that is caught up for this long without a promotion is assumed to stay a learner.
-// RAFT.STATUS does not show whether the cluster wants more voters.
+// A learner that has been caught up for this long without being promoted is assumed to remain a
+// learner. A timeout is needed because RAFT.STATUS does not show whether the cluster wants more
+// voters.
 constexpr int64_t kStaysLearnerNs = 2'000'000'000;
 
 Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
@@ -182,8 +183,8 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
       status = identity::Deliver(*access.nodes, nodes, *record);
       delivered = status.ok();
     }
-    // Retry even after an error: the record may have arrived anyway, or another bootstrap record
-    // may have come first.
+    // Retry even if delivery has failed: the bootstrap record may have arrived anyway, or the nodes
+    // may have accepted another record first.
     return {StatusCode::kBusy,
             delivered ? "the nodes have not restarted" : std::string(status.message())};
   });
@@ -205,7 +206,8 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
               yes));
 
   ClusterClientOptions known = options;
-  // Add the leader's address, because --node may be the member that is replaced, which restarts.
+  // Add the leader's address, because --node may point at the member being replaced, which will
+  // restart.
   if (const auto leader = ParseAddress(before["leader_address"].text); leader.ok())
     known.nodes.push_back(*leader);
   ClusterClient cluster(known, &SystemClock());

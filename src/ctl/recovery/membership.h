@@ -10,17 +10,18 @@
 namespace kiwi::ctl {
 
 // Bootstraps a cluster of uninitialized nodes, and waits until it serves. Succeeds if the nodes
-// form a cluster already.
+// already form a cluster.
 //
-// With `record_file`, the bootstrap record is first saved there, as one line of text. If the file
-// exists, its record is used and no new one is made, so nodes that have lost their disks cannot
-// bootstrap a second cluster. With `record_only`, the record is only saved: a job can store the
-// file elsewhere, such as in a ConfigMap, and then call again.
+// If `record_file` is set, the bootstrap record is first saved there, as one line of text. If that
+// file already exists, its record is reused, so nodes that have lost their disks cannot bootstrap a
+// second cluster. If `record_only` is true, the function returns after saving the record. A job can
+// then store the file elsewhere, such as in a ConfigMap, before calling again.
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
                      bool record_only);
 
-// Asks for consent, sends RAFT.NODE REPLACE with `args`, and waits until the member has the data.
-// Unless the cluster has enough voters without it, also waits until the member is a voter.
+// Asks for confirmation, sends RAFT.NODE REPLACE with `args`, and waits until the new member has
+// the data. Also waits for the member's promotion to voter, unless the cluster already has enough
+// voters.
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 
@@ -37,8 +38,8 @@ Preview PreviewJoin(const Value& status, const std::vector<std::string>& args);
 Preview PreviewPromote(const Value& status, const std::vector<std::string>& args);
 Preview PreviewRemove(const Value& status, const std::vector<std::string>& args);
 
-// Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379", or that of the cluster if it has
-// no shards.
+// Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379". For a cluster without shards,
+// returns the cluster's name.
 std::string NameShard(const Value& status);
 
 }  // namespace kiwi::ctl

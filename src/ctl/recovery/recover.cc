@@ -50,11 +50,12 @@ namespace kiwi::ctl {
 
 namespace {
 
-// The origin of the keys of each slot of a shard.
+// Where a recovered shard gets the keys of each of its slots from.
 struct SlotSources {
-  std::vector<shards::SlotSet> of_file;  // In the order of Sources::files.
-  shards::SlotSet kept;                  // From the surviving node with the newest data.
-  shards::SlotSet later;                 // From the end of the shard's archive.
+  // The slots taken from each file, in the order of Sources::files.
+  std::vector<shards::SlotSet> of_file;
+  shards::SlotSet kept;   // From the surviving node with the newest data.
+  shards::SlotSet later;  // From the end of the shard's archive.
   shards::SlotSet emptied;
 };
 
@@ -62,10 +63,11 @@ struct SlotSources {
 // thread-safe.
 class Sources {
  public:
-  // Reads and verifies everything that `options` names, which must outlive the result.
+  // Reads and verifies all backups and archives that `options` names. `options` must outlive the
+  // result.
   static Result<Sources> Read(const RecoverOptions& options);
 
-  // All files belong to one cluster, and to different shards.
+  // All files come from the same cluster, and each from a different shard.
   const std::vector<SourceFile>& files() const { return files_; }
   // Returns true if the backups come from a different cluster than the one that `group` belongs to.
   bool IsForeign(const raft::Membership& group) const;
@@ -73,7 +75,8 @@ class Sources {
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
                              const Survivor& survivor);
   // Builds one backup file with the shard's new data, uploads it to the donor (the first initial
-  // member), and puts its name into plan->record. Requires a source file or a surviving node.
+  // member), and stores the file's name in plan->record. Requires a source file or a surviving
+  // node.
   Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
                identity::RecoveryPlan* plan);
 
@@ -89,7 +92,7 @@ class Sources {
   std::vector<SourceFile> files_;
   // Each shard's archive, replayed to its end. Filled on demand.
   std::map<shards::ShardId, SourceFile> ends_;
-  int saved_ = 0;  // Numbers the files in scratch_.
+  int saved_ = 0;  // A counter for naming the files in scratch_.
 };
 
 using backup::Image;
@@ -213,9 +216,8 @@ bool Sources::IsForeign(const raft::Membership& group) const {
 
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const Survivor& survivor) {
-  // Each slot comes from the file that has it at the highest epoch, and a copy that was still being
-  // migrated in ranks lowest. `copies` uses positions in files_, counted from 1, in place of shard
-  // ids.
+  // Take each slot from the file that owns it at the highest epoch. A file in which the slot was
+  // still migrating in ranks lowest. The "shard ids" in `copies` are 1-based indexes into files_.
   shards::SlotMap copies;
   for (shards::ShardId at = 1; at <= files_.size(); ++at) {
     const shards::ShardState& state = files_[at - 1].state;
@@ -271,8 +273,8 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
     if (part.slots.empty()) continue;
     KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
     for (int db = 0; db < other.keyspace().databases(); ++db) {
-      // Skip empty databases, but never database 0: its size() leaves out the keys of slots that
-      // are being migrated in.
+      // Skip empty databases, except database 0, whose size() does not count the keys in slots that
+      // are migrating in.
       if (db > 0 && other.db(db).size() == 0) continue;
       if (db >= image.keyspace().databases())
         return Status(StatusCode::kInvalidArgument,
@@ -310,8 +312,8 @@ using identity::Source;
 using shards::ShardId;
 using shards::ShardName;
 
-// How long to wait for silent nodes, which may only be restarting, for example after an interrupted
-// recovery.
+// How long to wait for unresponsive nodes. They may just be restarting, for example after an
+// interrupted recovery.
 constexpr int64_t kPatienceMs = 2000;
 constexpr auto kDrawEntropy = [] { return EntropySeed(); };
 
@@ -352,8 +354,8 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   }
 }
 
-// Returns an error that says how to skip the poison record at which the leader is stuck, if there
-// is one.
+// Fails if the leader is stuck at a poison record. The error message explains how to skip the
+// record.
 Status CheckNotStuck(ClusterClientOptions options) {
   options.timeout_ms = std::min(options.timeout_ms, kPatienceMs);
   const Result<Value> status = ClusterClient(options, &SystemClock()).Status(/*any=*/true);
@@ -377,8 +379,8 @@ bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if an earlier recovery has fenced the shard's disks, and the cluster that it started
-// may be running on nodes that do not answer.
+// Returns true if an earlier recovery has fenced the shard's disks, and the generation that it
+// started may be running on unreachable nodes.
 bool MayHaveContinued(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
          !plan.absent.empty();
@@ -391,15 +393,16 @@ struct Job {
   std::optional<shards::GenerationStart> start;  // Only with shards.
   shards::SlotSet owned;
   SlotSources slots;
-  shards::SlotSet arriving;  // Slots whose incoming copies are dropped.
-  shards::SlotSet ceded;     // Slots that the surviving data own, but the new generation does not.
+  shards::SlotSet arriving;  // Slots that were migrating in, and whose incoming copies are dropped.
+  // Slots that the shard owns according to its surviving data, but not in the new generation.
+  shards::SlotSet ceded;
 
   const raft::Membership& group() const { return plan.record.membership; }
 };
 
 class Recovery {
  public:
-  // The pointers must outlive the recovery.
+  // The objects passed by pointer must outlive this object.
   Recovery(RaftAccessOptions* access_options, const RecoverOptions* options, RaftAccess access,
            Sources sources, std::string password)
       : access_options_(*access_options),
@@ -465,7 +468,8 @@ class Recovery {
     if (options_.shard != 0 && options_.shard != id) return false;
     if (options_.waive) return group.CheckedIn().state == identity::State::kWaiting;
     if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
-    if (!password_.empty()) return true;  // Restart all shards, to disconnect intruders.
+    // When setting a new password, restart all shards so that any intruder is disconnected.
+    if (!password_.empty()) return true;
     if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
     return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
            std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
@@ -513,8 +517,7 @@ class Recovery {
     return shards;
   }
 
-  // Returns true if the operator has named a node or a backup of the cluster that this shard
-  // belongs to.
+  // Returns true if the command line names a node or a backup from this shard's cluster.
   bool NamesCluster(const Group& group) const {
     const auto has_disk = [this](const Address& at) { return cluster_.HasDiskAt(at); };
     return std::ranges::any_of(access_.addresses, has_disk) ||
@@ -545,9 +548,9 @@ class Recovery {
     });
   }
 
-  // Keeps an unattended job from recovering twice: fails if a node does not answer, because the
-  // job's last run may have begun a new generation there. The members listed in a backup need not
-  // answer if uninitialized nodes at other addresses replace them.
+  // Keeps an unattended job from recovering twice. Fails if a node is unreachable, because the
+  // job's previous run may have started a new generation on that node. Members listed in a backup
+  // may be unreachable if uninitialized nodes at other addresses replace them.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
@@ -572,8 +575,8 @@ class Recovery {
                                                : Source::kSurvivors,
                     .donor = options_.from_node,
                     .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
-    // Trust --generation if it is later than any known one: after the loss of all disks, only the
-    // operator may know it.
+    // Trust --generation if it is later than any generation found by the survey. After all disks
+    // are lost, only the operator may know the latest one.
     if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
       job->request.group.generation =
           group.Generation() + ((options_.generation - known) << identity::kGenerationRandomBits);
@@ -643,8 +646,9 @@ class Recovery {
     Report(Listed("plan", {{"shard", described_}, {"kind", label}, {"text", text}}));
   }
 
-  // Prints a line of the plan, and adds it to the hash that --plan must match. If `text` can vary
-  // between runs that lose the same data, pass a stable `fact` to be hashed instead.
+  // Prints a line of the plan, and adds it to the hash that --plan must match. If `text` can differ
+  // between runs of an equivalent plan (one that loses the same data), pass a stable `fact` to be
+  // hashed instead.
   void AddLine(std::string_view label, const std::string& text,
                std::optional<std::string> fact = {}) {
     ShowLine(label, text);
@@ -757,8 +761,9 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause
-  // is an old copy of its disks or, if it has lost slots, possibly another shard's recovery.
+  // Prints what will be lost in a shard that lacks acknowledged writes (State::kNeedsRecovery). The
+  // usual cause is that its disks are an outdated copy. If the shard has lost slots, the cause may
+  // instead be another shard's recovery.
   void DescribeMissingWrites(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
@@ -781,8 +786,8 @@ class Recovery {
                           ", which other shards own now; --shard restores them there");
   }
 
-  // Returns the node from which the shard takes its users, or null if its own data have newer ones
-  // or no node has any.
+  // Returns the node from which the recovered shard should copy its ACL users. Returns null if the
+  // shard's own data have the newest users, or if no node has any.
   const identity::Surveyed* FindSourceOfUsers(const Job& job) const {
     const bool own_log = job.request.source == Source::kSurvivors;
     const identity::NodeView& donor = *job.plan.initial_members.front().view;
@@ -791,11 +796,12 @@ class Recovery {
     if (holder == nullptr) return nullptr;
     const identity::NodeView& view = *holder->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
-    // With shards or a backup of another cluster, no comparison is needed here. With shards, the
-    // command from MakeKeepUsersCommand compares the versions of the users itself.
+    // Skip the version comparison below if the backup is from another cluster, or if the cluster
+    // has shards. With shards, the command from MakeKeepUsersCommand compares the ACL versions
+    // itself.
     if (job.start || sources_.IsForeign(job.group())) return holder;
-    // Prefer the users of a backup that is newer than the node's. Terms are not compared, because
-    // an older copy of a disk raises its term when it starts.
+    // Keep a backup's ACL users if they are newer than the node's. Raft terms are not compared,
+    // because a node that starts from an outdated disk still raises its term.
     const auto is_newer = [&view](const SourceFile& file) {
       return std::tie(file.meta.membership.generation, file.meta.index) >
              std::tie(view.membership.generation, view.users_index);
@@ -865,8 +871,8 @@ class Recovery {
   Status CarryOut(std::vector<Job>& jobs) {
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // Fence the disks of all shards after the first now, so that no slot moves from one of them to
-    // a shard that is already recovered.
+    // Before recovering the first shard, fence the disks of all the others, so that none of them
+    // can migrate a slot to a shard that is already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.initial_members)
         KIWI_RETURN_IF_ERROR(
@@ -877,7 +883,7 @@ class Recovery {
         Job now = job;
         now.plan = plan;
         // ReadUsers is called for its side effect: the surviving node applies its whole log, so
-        // that the survey below sees its last changes of users and slots.
+        // that the survey below sees the latest ACL and slot changes.
         const identity::Surveyed* const survivor = FindSurvivor(plan.initial_members).node;
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
@@ -897,9 +903,9 @@ class Recovery {
         login.user.clear();
         login.password = password_;
       }
-      // Wait until this shard has its data and a leader, because later shards need its users and
-      // directory. Wait for it to serve only after the loop, because another shard must confirm it
-      // first (cluster/shards/core/check_in.h).
+      // Wait until this shard has its data and a leader, because later shards need its ACL users
+      // and shard directory. Do not wait for it to serve until after the loop, because it cannot
+      // serve until its witness shard has confirmed it (cluster/shards/core/check_in.h).
       KIWI_RETURN_IF_ERROR(AwaitService(job.plan.initial_members, shards::kNoShard,
                                         job.group().generation, &job.plan.record));
     }
@@ -909,15 +915,16 @@ class Recovery {
     return {};
   }
 
-  // Completes plan.record, the bootstrap record, with the commands that set the users and the shard
-  // state. If the data come from a file, also builds and uploads that file.
+  // Completes plan.record, the bootstrap record, with the commands that set the ACL users and the
+  // shard state. If the data come from a file, also builds and uploads that file.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shards::kFirstShard;
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
     const bool foreign = sources_.IsForeign(job.group());
     logged.clear();
-    // When a backup of another cluster is restored, its functions are kept, and its users are added
-    // to the existing ones.
+    // Carry over the newest shared state (ACL users, functions and settings), except when shard 1
+    // restores a backup of another cluster. In that case the backup's functions are kept, and its
+    // users are added to the existing ones.
     if (job.start && job.start->users.version != 0 && !(first && foreign))
       logged.push_back(
           commands::MakeSharedCopyCommand(job.start->users.version, job.start->users.state));
@@ -939,8 +946,9 @@ class Recovery {
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the
-  // shard has passed its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent
-  // to the other initial members once the first one has taken it, in case they missed it.
+  // shard has passed its check-in (cluster/shards/core/check_in.h). If `record` is not null, then
+  // once the first initial member has accepted it, it is sent to the others, in case they missed
+  // it.
   Status AwaitService(const std::vector<identity::Surveyed>& initial_members, ShardId id,
                       uint64_t generation, const identity::JoinToken* record = nullptr) {
     std::vector<Address> addresses;
@@ -980,8 +988,9 @@ class Recovery {
   const RaftAccess access_;
   identity::Nodes& nodes_;
   Sources sources_;
-  const std::string password_;  // Empty unless it is to be set.
-  std::vector<ShardId> lost_;   // Shards that need not answer.
+  // The new password of the default user, or empty to leave it unchanged.
+  const std::string password_;
+  std::vector<ShardId> lost_;  // Shards that are allowed to be unreachable.
   ClusterSurvey cluster_;
   shards::SlotSet planned_;               // The slots that the plan covers.
   ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
@@ -1001,8 +1010,8 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
   }
   KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
-  // Check this before reading the backups, so that a repeated job succeeds even after its backup
-  // has been deleted.
+  // Check whether the recovery is already done before reading the backups, so that a repeated job
+  // succeeds even after its backup has been deleted.
   if (options.generation != 0) {
     const auto cluster = SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
     const auto is_fine = [&options](const auto& group) {

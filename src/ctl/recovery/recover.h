@@ -13,7 +13,7 @@
 
 namespace kiwi::ctl {
 
-// The values of the flags. A number is 0 if its flag is missing.
+// The command-line flags of `kiwi-ctl recover`. A numeric field is 0 if its flag was not given.
 struct RecoverOptions {
   uint32_t shard = 0;
   std::vector<uint32_t> lost;

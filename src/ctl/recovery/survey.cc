@@ -25,7 +25,7 @@ namespace kiwi::ctl {
 
 namespace {
 
-// Reaches a single node that has no raft port, with RAFT.CALL.
+// Sends requests through the client port, with RAFT.CALL, to a single node that has no raft port.
 class ClientPortNode final : public identity::Nodes {
  public:
   explicit ClientPortNode(const ClusterClientOptions* options) : options_(*options) {}
@@ -232,8 +232,9 @@ class Surveyor {
                         uninitialized_.front().address.ToString(), uninitialized_.front().error)};
   }
 
-  // Finds the other shards through nodes that have lost their shard directory. A shard that was
-  // wiped or rolled back still remembers which node of another shard last called it.
+  // Finds the other shards if the surveyed nodes have lost their shard directory. This works
+  // because a shard that was wiped or rolled back still remembers which node of another shard last
+  // called it.
   Status FollowCallers() {
     std::vector<Surveyed> nodes = uninitialized_;
     for (const auto& [id, group] : cluster_.groups)
@@ -258,7 +259,8 @@ class Surveyor {
       if (cluster_.groups.empty() && !file.state.sharded()) cluster_.groups[group.shard] = {};
       const auto own = cluster_.groups.find(group.shard);
       if (own == cluster_.groups.end()) continue;
-      // If no node knows the members, use those in the file: they may still be running.
+      // If no node knows the shard's members, use the members listed in the backup, which may still
+      // be running.
       const bool known = own->second.Generation() != 0;
       own->second.known = known ? raft::Membership{.cluster_id = id,
                                                    .shard = group.shard,
@@ -319,8 +321,8 @@ class Surveyor {
     group->nodes = identity::SurveyGroup(nodes_, std::move(addresses), group->known);
   }
 
-  // Fails if the backup's original cluster still runs at other addresses. A recovery would stop
-  // that cluster from acknowledging writes, although the operator may only want a copy.
+  // Fails if the backup's original cluster is still running at other addresses. A recovery would
+  // fence that cluster, although the operator may only have wanted a copy of it.
   Status CheckGone(std::span<const SourceFile> files) {
     Addresses former;
     for (const SourceFile& file : files) {
@@ -430,8 +432,8 @@ const Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor
 Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost) {
-  // The state of another shard counts as stale unless its leader answers, because only a leader
-  // knows all that the shard has acknowledged.
+  // Another shard's state counts as stale unless that shard's leader answers, because only the
+  // leader is sure to know every change that the shard has acknowledged.
   std::vector<shards::ShardState> answering;
   std::vector<shards::ShardState> stale;
   for (const auto& [id, other] : cluster.groups) {

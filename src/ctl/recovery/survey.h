@@ -1,4 +1,5 @@
-// Reaches nodes on their raft ports, and finds the nodes of all shards and what they know.
+// Connects to nodes on their raft ports, discovers the nodes of all shards, and collects each
+// node's view of the cluster.
 //
 // A connection to a raft port authenticates with the raft secret instead of a password. A node
 // without a raft port accepts the same requests on its client port.
@@ -25,7 +26,8 @@ namespace kiwi::ctl {
 // --- raft ports ---
 
 struct RaftAccessOptions {
-  std::vector<std::string> addresses;  // If empty, a node of `cluster` is asked for them.
+  // The raft addresses. If empty, they are fetched from a node of `cluster`.
+  std::vector<std::string> addresses;
   ClusterClientOptions cluster;
   std::string secret_file;
   TlsFlags tls;  // With a certificate, the raft ports use TLS, unless `plain` is set.
@@ -37,7 +39,7 @@ struct RaftAccess {
   std::vector<Address> addresses;  // Not empty.
 };
 
-// `options` must outlive the result, which reads the password from them at each login.
+// `options` must outlive the result, because each login reads the password from `options`.
 Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options);
 
 // Returns true if the node has its shard's data, and follows a leader.
@@ -47,26 +49,26 @@ Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt);
 
 // --- the survey ---
 
-// A backup, or an archive replayed up to the target.
+// A backup, or an archive replayed up to the --until target.
 struct SourceFile {
   std::string origin;  // The path that the operator has given.
-  std::string path;    // A backup with the same data.
+  std::string path;    // A backup file with the data of `origin`.
   std::string name;    // See backup::Image::name.
   int64_t unix_ms = 0;
-  bool ends_early = false;  // The archive ends before the target.
+  bool ends_early = false;  // The archive ends before the --until target.
   raft::SnapshotMeta meta;
   shards::ShardState state;
   bool has_other_databases = false;  // Has keys outside of database 0.
 };
 
-// The node whose data a recovery may keep. `node` is null if there is none.
+// The surviving node whose data a recovery can keep. `node` is null if there is none.
 struct Survivor {
   const identity::Surveyed* node = nullptr;
-  shards::SlotSet slots;     // The slots whose keys it has.
-  shards::SlotSet arriving;  // The subset that another shard is still handing over.
+  shards::SlotSet slots;     // The slots whose keys the node has.
+  shards::SlotSet arriving;  // The subset of `slots` that is still migrating in from another shard.
 };
 
-// Returns the slots whose keys are complete in data with this state.
+// Returns the slots whose keys are all present in a copy of the data that has this shard state.
 shards::SlotSet SlotsHeld(const shards::ShardState& state);
 
 // The nodes of one shard.
@@ -76,16 +78,17 @@ struct Group {
 
   // Returns the newest generation that any node or backup knows of.
   uint64_t Generation() const;
-  // Returns whether the shard may serve according to its leader's check-in with another shard
-  // (cluster/shards/core/check_in.h). If several nodes lead, returns the worst result.
+  // Returns the result of the leader's check-in with its witness shard, which decides whether this
+  // shard may serve (cluster/shards/core/check_in.h). If several nodes claim to be the leader,
+  // returns the worst result.
   identity::Condition CheckedIn() const;
 };
 
 struct ClusterSurvey {
   std::map<shards::ShardId, Group> groups;  // Not empty.
-  std::vector<shards::ShardState> stored;   // The states in backups of this cluster.
+  std::vector<shards::ShardState> stored;   // The shard states found in backups of this cluster.
 
-  // Returns true if the node at this address answers with a disk of this cluster.
+  // Returns true if the node at this address is reachable and its disk belongs to this cluster.
   bool HasDiskAt(const Address& address) const;
 };
 
@@ -106,9 +109,9 @@ Survivor FindSurvivor(std::span<const identity::Surveyed> initial_members);
 // node with the id `donor` wins a tie.
 const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
-// Plans the shard state with which the recovered shard (`group`) starts. That state includes the
-// newest functions, settings and users of any intact node. Returns nullopt without shards, and
-// fails like shards::PlanGeneration.
+// Plans the initial shard state of the recovered shard `group`. That state includes the newest
+// functions, settings and ACL users found on any intact node. Returns nullopt if the cluster has no
+// shards. Returns the same errors as shards::PlanGeneration.
 Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost);

@@ -90,8 +90,8 @@ Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
   }
 }
 
-// Switches to the nodes of shard 1. A cluster without shards is about to become shard 1, so its
-// nodes are kept.
+// Directs later commands to the nodes of shard 1. If the cluster has no shards yet, keeps the
+// current nodes, because they are about to become shard 1.
 void DirectoryClient::FollowFirstShard(const Topology& topology) {
   located_ = true;
   if (const Shard* first = topology.Find(shards::kFirstShard)) {
@@ -118,7 +118,7 @@ bool HasEnded(const Value& migration) {
   return state == "success" || state == "failed" || state == "cancelled";
 }
 
-// Asks the source for one migration, and follows it to its end.
+// One attempt at a slot migration: asks the source shard to start it, and waits for it to end.
 class Attempt {
  public:
   Attempt(DirectoryClient* directory, Shard source, Shard target, shards::SlotSet slots)
@@ -156,8 +156,8 @@ class Attempt {
     return status["term"].number();
   }
 
-  // Returns true if the source or the target has a new leader. Asks shard 1 about the target, which
-  // may be unreachable.
+  // Returns true if the source or the target shard has a new leader. The target's leader is looked
+  // up through shard 1, because the target itself may be unreachable.
   Result<bool> HasElected(int64_t source_term) {
     KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
     KIWI_ASSIGN_OR_RETURN(const Topology topology, directory_.Read());
@@ -177,8 +177,8 @@ class Attempt {
     return words;
   }
 
-  // Returns this attempt's entry in the source's list, or an empty value. Sets `contended_` if
-  // another migration runs.
+  // Returns this attempt's entry in the source shard's migration list, or an empty value. Sets
+  // `contended_` if another migration is running.
   Result<Value> FindOwnEntry() {
     KIWI_ASSIGN_OR_RETURN(const Value migrations, Migrations());
     Value own;
@@ -205,7 +205,8 @@ class Attempt {
       own = FindOwnEntry();
       if (!own.ok() || !own->list || HasEnded(*own)) return true;
       const std::string& state = (*own)["state"].text;
-      // Stop waiting at "aborting", a state that lasts for as long as the target is unreachable.
+      // Treat "aborting" as the end, because that state lasts for as long as the target is
+      // unreachable.
       if (state == "aborting") return true;
       if (std::exchange(reported, state) != state) report(state);
       return false;
@@ -421,8 +422,8 @@ Status EvenOut(DirectoryClient* directory) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, shards::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
-  // Ask for one more plan only to get its error: if a full shard has cut the last plan short, the
-  // server refuses and says why.
+  // Fetch one more plan, only to see whether the server refuses. If the last plan was cut short
+  // because a shard is full, the server's error says so.
   const Status further = FetchPlan(directory, shards::kNoShard).status();
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
@@ -451,8 +452,8 @@ Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run,
   const Shard* const shard = topology.Find(id);
   Report({{"shard", id}});
   if (shard == nullptr) {
-    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts the id of a removed shard,
-    // and refuses one that was never used.
+    // The shard is not in the topology, so SHARD REMOVE only validates the id: it accepts the id of
+    // a removed shard, and refuses one that was never used.
     KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
     PrintLine(fmt::format("Shard {} was already removed.", id));
     return {};

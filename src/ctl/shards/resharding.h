@@ -1,9 +1,9 @@
-// `kiwi-ctl shard add`, `shard remove` and `rebalance`, and the client of shard 1 through which
-// they move slots.
+// Implements `kiwi-ctl shard add`, `shard remove` and `rebalance`. These commands move slots
+// through DirectoryClient, which talks to shard 1.
 //
 // The commands leave the balancer on, because an interrupted command could not turn it back on.
 // Instead they follow the balancer's own plan, wait for its migrations, and ask for a new plan
-// whenever it has moved slots.
+// whenever the balancer has moved slots.
 #pragma once
 
 #include <cstdint>
@@ -22,11 +22,12 @@ namespace kiwi::ctl {
 
 // --- the client of shard 1 ---
 
-// Talks to the leader of shard 1, which keeps the directory and runs the planner. Not thread-safe.
+// A client for the leader of shard 1, which keeps the shard directory and plans slot moves. Not
+// thread-safe.
 class DirectoryClient {
  public:
-  // `options.nodes` may belong to any shard, or to a cluster without shards. Waiting ends with
-  // kAborted once `interrupted`, which may be empty, returns true.
+  // `options.nodes` may belong to any shard, or to a cluster without shards. `interrupted` is
+  // optional. Once it returns true, methods that are waiting fail with kAborted.
   DirectoryClient(ClusterClientOptions options, Clock* clock,
                   std::function<bool()> interrupted = {});
 
@@ -38,8 +39,8 @@ class DirectoryClient {
   Result<Topology> Read();
   // Creates a shard from the nodes with these raft addresses, and returns its number.
   Result<shards::ShardId> AddShard(std::vector<std::string> nodes);
-  // Polls the topology until `reached` holds for it, and returns it. A migration may take any time,
-  // so this gives up only when a shard has been down for the timeout.
+  // Polls the topology until `reached` returns true, and returns that topology. Migrations can take
+  // arbitrarily long, so this gives up only if a shard has been down for the whole timeout.
   Result<Topology> Await(FunctionRef<bool(const Topology&)> reached);
 
   const ClusterClientOptions& options() const { return options_; }
@@ -65,20 +66,20 @@ struct SlotMove {
   shards::SlotSet slots;
 };
 
-// Returns the entries of a reply to CLUSTER GETSLOTMIGRATIONS that are exports and have not ended.
+// Returns the unfinished exports in a CLUSTER GETSLOTMIGRATIONS reply.
 std::vector<Value> RunningExports(const Value& migrations);
 
-// Moves the slots with CLUSTER MIGRATESLOTS, and returns once the directory shows the new owner. A
-// migration that fails after a change of leader is repeated. Returns kBusy if another migration
-// interferes, and the server's message for any other failure. `report` receives lines about the
-// progress.
+// Moves the slots with CLUSTER MIGRATESLOTS, and returns once the shard directory shows the new
+// owner. Retries the migration if it fails after a leader change. Returns kBusy if another
+// migration interferes, and the server's message for any other failure. `report` receives progress
+// lines.
 Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
                  FunctionRef<void(const std::string&)> report);
 
 // --- the commands ---
 
-// Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it
-// changes nothing.
+// Each function below prints its plan and progress, and returns ok only once all its work is done.
+// If `dry_run` is true, it changes nothing.
 
 // Creates a shard from the uninitialized nodes with these raft addresses, unless they already form
 // one, and waits until it serves. With `rebalance`, it then moves slots to the new shard.

@@ -17,7 +17,7 @@ namespace kiwi::ctl {
 struct ShardNode {
   uint64_t id = 0;   // Unique only within the shard.
   std::string name;  // CLUSTER MYID.
-  Address address;   // With the TLS port if kiwi-ctl uses TLS.
+  Address address;   // Uses the node's TLS port if kiwi-ctl uses TLS.
   std::string raft_address;
 };
 
@@ -36,7 +36,7 @@ struct Shard {
   std::string Label() const { return shards::ShardName(id); }
 };
 
-// The shards as one node knew them at one moment.
+// One node's view of all shards at one moment.
 struct Topology {
   std::string cluster_id;
   int64_t version = 0;
@@ -52,7 +52,7 @@ struct Topology {
 // Parses text such as "0-99 200-200". Returns kInvalidArgument for anything else.
 Result<shards::SlotSet> ParseSlots(std::string_view text);
 
-// Formats slots for people: a long list of ranges is cut short.
+// Formats slots for display. A long list of ranges is truncated.
 std::string DescribeSlots(const shards::SlotSet& slots);
 
 // Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command,
@@ -60,14 +60,14 @@ std::string DescribeSlots(const shards::SlotSet& slots);
 // kInvalidArgument.
 Result<Topology> ParseTopology(const Value& reply, bool tls);
 
-// Asks the first of `options.nodes` that answers. This needs no leader.
+// Reads the topology from the first of `options.nodes` that answers. Works without a leader.
 Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock);
 
-// Asks `node` once, and waits only briefly for it.
+// Reads the topology from `node`, with a single attempt and a short timeout.
 Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& options);
 
-// Returns `options` with the nodes of `shard` in place of its own, the leader first. A
-// ClusterClient with these options acts on that shard.
+// Returns a copy of `options` whose nodes are those of `shard`, leader first. A ClusterClient with
+// these options acts on that shard.
 ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options);
 
 }  // namespace kiwi::ctl

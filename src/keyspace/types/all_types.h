@@ -1,6 +1,6 @@
-// The data types, one row each. ROW(Name) defines Type::kName, and the type must define kNameType
-// (types/type.h). The position is the type's number in the stored format, so add new types at the
-// end, up to 16 in all.
+// The list of data types. ROW(Name) defines the enumerator Type::kName, and the type's
+// implementation must define the TypeSpec kNameType (types/type.h). A row's position is the type's
+// number in the stored format, so add new types at the end. There can be at most 16.
 #pragma once
 
 #define KIWI_TYPES(ROW) \

@@ -1,9 +1,9 @@
-// Keeps the chunks of a large collection in order, and finds a chunk by an element's rank or by a
-// search among sorted chunks.
+// Keeps the chunks of a large collection in order. A chunk can be found by the rank of an element
+// or, if the chunks are sorted, by searching.
 //
-// Chunk pointers are stored in groups of up to 2 KiB, and the groups in one array with their
-// element counts. Ten million small list elements make 40,000 chunks in 400 groups. A change writes
-// one group.
+// The directory has two levels. Chunk pointers are stored in groups of up to 2 KiB, and a top-level
+// array holds each group with its element count. For example, ten million small list elements make
+// 40,000 chunks in 400 groups. Changing a chunk modifies only one group.
 //
 // Copies of a directory share its groups and chunks, which are copied on write. So a checkpoint or
 // a long read can freeze the whole collection at the cost of one reference per group, and then read
@@ -55,7 +55,7 @@ class ChunkDirectory {
     for (const Entry& entry : groups_) Unref(entry.group);
   }
 
-  size_t size() const { return size_; }  // elements
+  size_t size() const { return size_; }  // number of elements, not of chunks
   size_t chunk_count() const;            // linear in the number of groups
   // Returns the memory of the directory and all its chunks.
   size_t memory_bytes() const {
@@ -65,8 +65,8 @@ class ChunkDirectory {
   // --- places; Last and Find require size() > 0 ---
   Place Last() const;
   Place Find(size_t rank) const;
-  // Returns the first chunk for which before(bound, chunk) is false, or the end. The chunks must be
-  // partitioned by `before`.
+  // Returns the place of the first chunk for which before(bound, chunk) is false, or the end. As
+  // with std::partition_point, all chunks for which it is true must come first.
   template <typename Before>
   Place FirstNot(Before before) const;
   bool AtEnd(const Place& place) const { return place.group == groups_.size(); }
@@ -100,10 +100,10 @@ class ChunkDirectory {
   };
   // Header of a group. Its `size` slots follow in the same allocation.
   struct Group {
-    static constexpr size_t kMax = (2048 - 16) / sizeof(Slot);  // 127 without a bound
+    static constexpr size_t kMax = (2048 - 16) / sizeof(Slot);  // 127 if Chunk::Bound is empty
     std::atomic<uint32_t> refs{1};
     uint32_t size = 0;
-    uint64_t bytes = 0;  // of all chunks
+    uint64_t bytes = 0;  // total memory of the group's chunks
 
     Slot* slots() { return reinterpret_cast<Slot*>(this + 1); }
   };
@@ -111,8 +111,8 @@ class ChunkDirectory {
     Group* group;
     size_t count;  // number of elements
   };
-  // A vector of Entry that takes 16 bytes, where std::vector takes 24. That matters because every
-  // large list has one, and most have a single group.
+  // A minimal vector of Entry that takes 16 bytes, compared with 24 for std::vector. The saving
+  // matters because every large list has such a vector, and most lists have only one group.
   class Entries {
    public:
     Entries() = default;
@@ -173,7 +173,7 @@ class ChunkDirectory {
   // Resizes an unshared group. New slots are undefined.
   Group& Resize(size_t index, size_t slots);
   void AddGroup(size_t index);
-  // Moves the slots from `slot` on to the front of the next group.
+  // Moves slot number `slot` and all later slots of group `index` to the front of the next group.
   void MoveToNext(size_t index, size_t slot);
   // Merges a group with the next one if both are small. Returns true if it did.
   bool Join(size_t index);
@@ -183,7 +183,7 @@ class ChunkDirectory {
     std::swap(bytes_, other.bytes_);
   }
 
-  Entries groups_;  // none is empty
+  Entries groups_;  // No group is empty.
   size_t size_ = 0;
   size_t bytes_ = 0;  // memory of the chunks and their slots
 };
@@ -210,7 +210,7 @@ auto ChunkDirectory<Chunk>::Find(size_t rank) const -> Place {
   if (rank < size_ / 2) {
     while (rank - place.first >= groups_[place.group].count)
       place.first += groups_[place.group++].count;
-  } else {  // from the end
+  } else {  // Search backwards from the last group.
     place = {groups_.size() - 1, 0, size_ - groups_.back().count};
     while (rank < place.first) place.first -= groups_[--place.group].count;
   }

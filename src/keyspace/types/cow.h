@@ -7,8 +7,8 @@
 
 namespace kiwi::keyspace {
 
-// Like std::shared_ptr, different Cow objects that share a value may be used by different threads.
-// Own() must not run concurrently with any other use of the same Cow object.
+// Thread safety is as for std::shared_ptr: different threads may use different Cow objects that
+// share a value. Own() must not run concurrently with any other use of the same Cow object.
 template <typename T>
 class Cow {
  public:

@@ -58,7 +58,7 @@ int64_t FieldExpiries::NextAfter(int64_t now_ms) const {
   for (const Entry& entry : few()) {
     if (entry.at_ms > now_ms) return entry.at_ms;
   }
-  // UINT32_MAX is no valid position, so this finds a strictly later time.
+  // UINT32_MAX is above every valid position, so this finds the first time strictly after now_ms.
   const Entry* const entry = many_ ? many_->by_time.AtOrAfter({now_ms, UINT32_MAX}) : nullptr;
   return entry == nullptr ? kNoExpiry : entry->at_ms;
 }

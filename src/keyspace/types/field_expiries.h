@@ -15,9 +15,9 @@
 
 namespace kiwi::keyspace {
 
-// The expiry times of one hash's fields, which are identified by their position in the HashTable.
+// The expiry times of one hash's fields. A field is identified by its position in the HashTable.
 // Times refer to the replicated clock, and a field has expired once its time is at or before
-// `now_ms`. Copying is cheap, and a copy can be read without a lock.
+// `now_ms`. Copying this object is cheap, and a copy can be read without a lock.
 class FieldExpiries {
  public:
   FieldExpiries() = default;
@@ -49,8 +49,8 @@ class FieldExpiries {
   void Set(size_t position, int64_t at_ms);
 
   void Save(ValueSink& out) const;
-  // Reads what Save has written for a hash of `fields` fields, into an empty object. Returns false
-  // if the bytes are malformed.
+  // Loads the output of Save into this object, which must be empty. `fields` is the number of
+  // fields in the hash. Returns false if the bytes are malformed.
   [[nodiscard]] bool Load(size_t fields, ValueSource& in);
 
  private:
@@ -84,8 +84,8 @@ class FieldExpiries {
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
   // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries are kept in the plain array
-  // few_, because the two containers of Many would add much to a small hash. few_[0] is a header
-  // whose `position` holds the count; the entries after it are sorted by TimeOf.
+  // few_, because the two containers in Many would use too much memory for a small hash. few_[0] is
+  // a header whose `position` holds the entry count; the entries after it are sorted by TimeOf.
   Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };

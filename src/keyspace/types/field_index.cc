@@ -108,7 +108,7 @@ void FieldIndex::Split(uint32_t hash) {
     return NewSegment(sizeof(Segment) + (count + count / 4) * sizeof(Place), segment->depth + 1);
   };
   size_t upper = 0;
-  // An empty place has hash 0, so it adds nothing.
+  // Count the entries that go to the upper half. An empty place has hash 0, so it is not counted.
   for (const Place place : places) upper += half_of(place);
   Segment* const halves[2] = {new_half(segment->count - upper), new_half(upper)};
   for (const Place place : places) {
@@ -120,8 +120,8 @@ void FieldIndex::Split(uint32_t hash) {
 void FieldIndex::GrowFor(uint32_t hash) {
   Segment* segment = SegmentFor(hash);
   if (!Full(segment->count, segment->capacity)) return;
-  // Split a large segment, unless the directory is already large compared with count_, which means
-  // that hashes collide. Then grow the segment instead.
+  // Split a large segment. But if the directory is already large compared with count_, hashes are
+  // colliding, so grow the segment instead.
   if (segment->bytes() >= kSplitBytes && segment->depth < kDepthMax &&
       directory_.size() <= 64 + count_ / 64) {
     Split(hash);

@@ -1,6 +1,6 @@
-// Maps a field's hash to its position in a dense array. Uses open addressing in segments of up to 8
-// KiB. A full segment splits by the next bit of the hash, and only the directory of pointers ever
-// doubles, so growth never rehashes the whole table.
+// A hash index that maps a field's hash code to the field's position in a dense array. It uses open
+// addressing in segments of up to 8 KiB. A full segment splits by the next bit of the hash, and
+// only the directory of segment pointers ever doubles, so growth never rehashes the whole table.
 #pragma once
 
 #include <cstddef>
@@ -20,7 +20,8 @@ class FieldIndex {
   FieldIndex(const FieldIndex&) = delete;
   FieldIndex& operator=(const FieldIndex&) = delete;
 
-  // Returns the position with this hash that `matches` accepts, or kNone.
+  // Calls `matches` for the positions that are indexed under `hash`. Returns the first one for
+  // which it is true, or kNone.
   uint32_t Find(uint32_t hash, FunctionRef<bool(uint32_t position)> matches) const;
   // Prefetches the cache line that Find(hash) reads first.
   void Prefetch(uint32_t hash) const;
@@ -46,7 +47,8 @@ class FieldIndex {
     uint32_t position_plus_1;  // 0: empty
     uint32_t hash;
   };
-  // A header followed by its places, in one allocation that fills a size class.
+  // A segment's header. Its array of Place follows in the same allocation, which fills an allocator
+  // size class.
   struct Segment {
     uint32_t capacity;
     uint32_t count;
@@ -54,8 +56,8 @@ class FieldIndex {
 
     Place* places() { return reinterpret_cast<Place*>(this + 1); }
     size_t bytes() const;
-    // Returns where probing starts. All hashes in a segment share their first `depth` bits, so the
-    // remaining bits choose the place.
+    // Returns the index at which probing for `hash` starts. All hashes in a segment share their
+    // first `depth` bits, so the index is computed from the remaining bits.
     uint32_t HomeOf(uint32_t hash) const {
       return static_cast<uint32_t>(uint64_t{hash << depth} * capacity >> 32);
     }

@@ -1,5 +1,6 @@
-// The large form of a hash: a dense array of fields, with an index. Fields are reference counted
-// and copied on write, so a cursor freezes a piece (64 fields) by taking references.
+// The encoding for large hashes: a dense array of fields, plus a hash index. Fields are reference
+// counted and copied on write, so a cursor can freeze a piece (64 fields) just by taking
+// references.
 #pragma once
 
 #include <atomic>
@@ -15,12 +16,14 @@
 
 namespace kiwi::keyspace {
 
-// One field of a HashTable, in one allocation: a reference count, then the length-prefixed field
-// and value, as in checkpoints. For a short set member, that is 16 bytes.
+// One field of a HashTable, in a single allocation: a reference count, followed by the
+// length-prefixed field name and value in their checkpoint format. A short set member takes 16
+// bytes in total.
 class FieldNode {
  public:
   static FieldNode* New(std::string_view field, std::string_view value);
-  // Returns a new reference, or a copy of the node if the count is saturated.
+  // Returns a new reference to this node, or a copy of the node if its reference count is at the
+  // maximum.
   [[nodiscard]] FieldNode* Ref();
   void Unref();
   bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
@@ -108,7 +111,8 @@ class HashTable final : public PiecedBody {
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
-  // An array of kPieceFields nodes. The last chunk is allocated only for the nodes that it holds.
+  // An array of kPieceFields node pointers. The last chunk may be shorter: it is sized for the
+  // nodes that it holds.
   using Chunk = FieldNode**;
 
   FieldNode*& NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
@@ -116,8 +120,8 @@ class HashTable final : public PiecedBody {
   void Append(FieldNode* node);
   void ResizeChunks(size_t capacity);
 
-  // There can be many small tables, so the members fill an allocator size class (80 bytes) exactly.
-  // That is why the arrays are plain pointers: std::vector would add 40 bytes.
+  // There can be many small tables, so the data members are laid out to fill an 80-byte allocator
+  // size class exactly. That is why the arrays are plain pointers: std::vector would add 40 bytes.
   const uint64_t hash_seed_;
   uint32_t size_ = 0;
   uint32_t chunks_capacity_ = 0;

@@ -139,8 +139,8 @@ void HashWriter::NoteExpired(std::string_view field) {
   if (edit_.followed()) expired_.names.emplace_back(field);
 }
 
-// Replaces `old_size` bytes at `offset` in the packed block with `new_size` bytes. Returns the new
-// bytes, which the caller must fill.
+// Replaces `old_size` bytes at `offset` in the packed block with `new_size` bytes. Returns a
+// pointer to the new bytes, which the caller must fill.
 char* HashWriter::Splice(size_t offset, size_t old_size, size_t new_size) {
   Object* object = edit_.object();
   const bool in_blob = object->encoding() == kHashPackedBlob;
@@ -245,8 +245,8 @@ size_t HashWriter::RemoveExpired(size_t count_max) {
   if (edit_.object() == nullptr || !edit_.object()->has_expiring_fields()) return 0;
   const size_t count = edit_.object()->field_expiries()->CountExpired(now_ms_, count_max);
   if (count == 0) return 0;
-  // Edit removes a hash whose fields have all expired, so at least one field is live and the table
-  // cannot become empty.
+  // The table cannot become empty here. At least one field is live, because Edit would already have
+  // removed the hash if all its fields had expired.
   ChangeTable([&](HashTable& table) {
     for (size_t removed = 0; removed < count; ++removed) {
       const size_t i = table.field_expiries()->first_position();
@@ -298,7 +298,7 @@ bool HashWriter::DeleteInTable(const HashTable& table, std::string_view field) {
     return true;
   }
   ChangeTable([i](HashTable& changed) { changed.RemoveAt(i); });
-  if (edit_.object()->ExpiredAt(now_ms_)) {  // That was the last live field.
+  if (edit_.object()->ExpiredAt(now_ms_)) {  // Only expired fields remain, so delete the key.
     expired_.count += table.size();
     expired_.with_key = true;
     expired_.names.clear();
@@ -461,8 +461,8 @@ LiveFields::LiveFields(const Db& db, const Object& object) : stored_(object) {
 }
 
 HashField LiveFields::At(size_t i) const {
-  // Count the expired fields that lie before the i-th live one: those with at most i live fields
-  // before them.
+  // Count the expired fields that lie before the i-th live field. An expired field does so if at
+  // most i live fields precede it.
   const auto upper = std::ranges::partition_point(expired_, [&](const uint32_t& position) {
     return position - static_cast<size_t>(&position - expired_.data()) <= i;
   });

@@ -1,9 +1,10 @@
-// Hashes. A small hash is packed into one block (encoding "listpack"), and a larger one is a dense
-// array of fields with an index ("hashtable"). A hash also becomes a table as soon as a field gets
-// a time to live. The order of fields is replicated state: it is the same on every node, and
-// survives a restart.
+// The hash type. A small hash is packed into one block (encoding "listpack"), and a larger one is a
+// HashTable, a dense array of fields with an index ("hashtable"). A hash is also converted to a
+// HashTable as soon as a field gets a time to live. The order of fields is replicated state: it is
+// the same on every node, and survives a restart.
 //
-// The object must be of Type::kHash, and changes require the key's stripe to be held exclusively.
+// Objects passed to this API must be of Type::kHash. Changes require the key's stripe lock in
+// exclusive mode.
 #pragma once
 
 #include <cstdint>
@@ -39,8 +40,8 @@ class HashTable;
 // Tells HashWriter::Set to keep the field's time to live.
 inline constexpr int64_t kKeepExpiry = -2;
 
-// Reads all stored fields, including expired ones, which LiveHash hides. Views stay valid until the
-// hash is changed.
+// Reads all stored fields of a hash, including expired ones; use LiveHash to hide those. Returned
+// views stay valid until the hash is changed.
 class HashReader {
  public:
   explicit HashReader(const Object& object);
@@ -70,7 +71,7 @@ class HashWriter {
     size_t bytes;  // maximum length of a field or value
   };
   HashWriter(Db& db, std::string_view key);
-  // For sets, which use the encodings of a hash (see set_value.h).
+  // Constructor for sets, which reuse the hash encodings (see set_value.h).
   HashWriter(Db& db, std::string_view key, Type type, const PackedLimits& limits);
   ~HashWriter();
   HashWriter(const HashWriter&) = delete;
@@ -80,8 +81,9 @@ class HashWriter {
   std::optional<std::string_view> Get(std::string_view field) const;
   // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Sets a field, and returns true if it is new. `at_ms` is its expiry time, kNoExpiry or
-  // kKeepExpiry. If that time has passed, the caller must ensure that another field stays live.
+  // Sets a field, and returns true if it is new. `at_ms` is the field's expiry time, kNoExpiry or
+  // kKeepExpiry. If `at_ms` is in the past, the caller must ensure that the hash still has another
+  // live field.
   bool Set(std::string_view field, std::string_view value, int64_t at_ms = kNoExpiry);
   // Sets the expiry time of an existing field. `at_ms` must be kNoExpiry or in the future.
   void SetExpiry(std::string_view field, int64_t at_ms);
@@ -167,7 +169,8 @@ class PackedHash {
 // changed. If a field that they read has expired since then, they report the hash to
 // AccessContext::due.
 
-// Looks up single live fields, at a cost that does not depend on how many fields have expired.
+// Looks up individual unexpired fields of a hash. The cost does not depend on how many fields have
+// expired.
 class LiveHash {
  public:
   LiveHash(const Db& db, const Object& object) : db_(db), object_(object) {}
@@ -177,7 +180,8 @@ class LiveHash {
   }
   // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Works like HashReader::Scan, but skips expired fields. They still count towards `count`.
+  // Works like HashReader::Scan, but does not visit expired fields. Skipped fields still count
+  // towards `count`.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
   // Returns the number of expired fields that are still stored, but at most `count_max`.
   size_t CountExpired(size_t count_max) const;
@@ -191,7 +195,8 @@ class LiveHash {
   const Object& object_;
 };
 
-// Reads all live fields as a list. Construction is linear in the number of expired fields.
+// Gives access by index to the unexpired fields of a hash. Construction takes time linear in the
+// number of expired fields.
 class LiveFields {
  public:
   LiveFields(const Db& db, const Object& object);
@@ -202,7 +207,7 @@ class LiveFields {
 
  private:
   const HashReader stored_;
-  std::vector<uint32_t> expired_;  // sorted positions
+  std::vector<uint32_t> expired_;  // sorted positions of the expired fields
 };
 
 }  // namespace kiwi::keyspace

@@ -72,8 +72,9 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
   removed_ = tail.substr(0, tail.size() - rest.size());
   header_.count = static_cast<uint16_t>(header_.count - removed + added);
   Spot mark = found.mark;
-  // If the marked element lies after the changed range, keep the mark on it and adjust the mark's
-  // index and offset. Do not keep a mark at the end of the block, where it saves no scanning.
+  // The header's mark caches the index and offset of one element. If that element lies after the
+  // changed range, keep the mark on it and adjust both values. Do not keep a mark at the end of the
+  // block, where it saves no scanning.
   const size_t moved = header_.mark_index - removed + added;
   if (header_.mark_index >= at + removed && header_.mark_index > at && moved < header_.count) {
     mark = {moved, header_.mark_offset - removed_.size() + packed_.size()};
@@ -151,7 +152,7 @@ size_t EraseEqualFrom(PackedList list, std::string_view element, size_t limit, b
   list.ForEach(0, list.size(), [&](std::string_view other) { equal += other == element; });
   const size_t erased = std::min(equal, limit);
   if (erased == 0) return 0;
-  // Erase `erased` matches, starting with match number `first`.
+  // Erase only the matches numbered [first, first + erased), counting from the head.
   const size_t first = from_end ? equal - erased : 0;
   size_t seen = 0;
   list.ForEach(0, list.size(), [&](std::string_view other) {
@@ -452,7 +453,7 @@ bool ListWriter::ChangePacked(size_t at, size_t removed, std::string_view packed
   return true;
 }
 
-// Applies a change after which the list is still packed.
+// Applies a change whose result is known to fit the packed encoding.
 void ListWriter::Apply(const PackedList::Change& change) {
   const size_t old_size = edit_.object()->value().size();
   const Object::Shape shape = edit_.object()->shape();
@@ -473,8 +474,8 @@ void ListWriter::ChangeLarge(FunctionRef<void(LargeList&)> change) {
   change(list);
   edit_.AddBytes(static_cast<int64_t>(list.memory_bytes()) - before);
   if (list.size() == 0) return edit_.Remove();
-  // Return to the packed encoding only at half its size limit, so that a list near the limit does
-  // not convert back and forth.
+  // Convert back to the packed encoding only when the list has shrunk to half the packed size
+  // limit, so that a list near the limit does not convert back and forth.
   const PackedList first = list.chunks().At({}).list();
   const std::string_view block = first.block();
   if (first.size() < list.size() || block.size() > kInlineValueMax / 2) return;

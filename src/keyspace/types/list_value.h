@@ -1,6 +1,8 @@
-// Lists. A small list is packed into one block inside the object (encoding "listpack"), and a
-// larger one is a LargeList ("quicklist"). The object must be of Type::kList, and changes require
-// the key's stripe to be held exclusively.
+// The list type. A small list is packed into one block inside the object (encoding "listpack"), and
+// a larger one is a LargeList ("quicklist").
+//
+// Objects passed to this API must be of Type::kList. Changes require the key's stripe lock in
+// exclusive mode.
 #pragma once
 
 #include <atomic>
@@ -40,7 +42,7 @@ class PackedList {
   explicit PackedList(std::string_view block) : block_(block) {}
   // Builds a block from `count` elements that are already packed.
   static std::string Make(std::string_view elements, size_t count);
-  bool Valid() const;  // for untrusted blocks
+  bool Valid() const;  // Validates an untrusted block.
 
   size_t size() const { return header().count; }
   std::string_view block() const { return block_; }
@@ -60,8 +62,9 @@ class PackedList {
     for (; begin < end; ++begin) visit(Take(&rest));
   }
 
-  // A planned edit of a block: replaces `removed` elements at position `at` with the `added`
-  // elements in `packed`. The block and `packed` must stay valid until Apply.
+  // A planned edit of a block, which replaces `removed` elements at position `at` with new ones.
+  // `packed` holds the new elements, and `added` is their number. The block and `packed` must stay
+  // valid until Apply.
   class Change {
    public:
     Change(PackedList list, size_t at, size_t removed, std::string_view packed, size_t added);
@@ -82,7 +85,7 @@ class PackedList {
  private:
   struct Spot {
     size_t index = 0;
-    size_t offset = 0;  // after the header
+    size_t offset = 0;  // byte offset from the end of the header
   };
   struct Found {
     Spot at;
@@ -123,7 +126,7 @@ class ListChunk {
   static ListChunk* New(std::string_view block);
   static void Free(ListChunk* chunk) { std::free(chunk); }
   ListChunk* Copy() const { return New(list().block()); }
-  // Returns the changed chunk, which may have moved.
+  // Applies `change` to the chunk. Returns the chunk, which may have been reallocated.
   static ListChunk* Apply(ListChunk* chunk, const PackedList::Change& change);
 
   PackedList list() const { return PackedList({reinterpret_cast<const char*>(this + 1), size_}); }
@@ -152,13 +155,14 @@ class LargeList final : public Body {
   // All methods take `element` in the packed encoding (listpack.h).
   void Insert(size_t rank, std::string_view element);
   void Replace(size_t rank, std::string_view element);
-  // Erases the elements of [begin, end). Returns the chunks that were cut out whole, so that the
-  // caller can free them in the background.
+  // Erases the elements in [begin, end). Returns the chunks that lay entirely within that range, so
+  // that the caller can free them in the background.
   ListChunks Erase(size_t begin, size_t end);
-  // Passes the first or last element, still packed, to `show`, and erases it. Returns false, and
-  // does nothing, if it is the only element in its block.
+  // Passes the first element (or the last, if `last` is true) to `show` in its packed encoding, and
+  // then erases it. Returns false, and does nothing, if it is the only element in its block.
   bool Pop(bool last, FunctionRef<void(std::string_view)> show);
-  // Erases the first or last `limit` elements that equal `element`. Returns their number.
+  // Erases up to `limit` elements that equal `element`, searching from the tail if `from_end` is
+  // true. Returns the number erased.
   size_t EraseEqual(std::string_view element, size_t limit, bool from_end);
 
   size_t memory_bytes() const override {
@@ -175,10 +179,11 @@ class LargeList final : public Body {
   using Place = ListChunks::Place;
 
   void Change(const Place& place, size_t at, size_t removed, std::string_view packed, size_t added);
-  // Merges the chunk with the next one if both are small. Returns true if it did, in which case all
-  // places are invalid.
+  // Merges the chunk with the next one if both are small. Returns true if it did, which invalidates
+  // every Place.
   bool JoinWithNext(const Place& place);
-  // Merges the chunk with the previous or else the next one, if both are small. Invalidates places.
+  // Merges a small chunk with a small neighbour, trying the previous one first. Invalidates every
+  // Place.
   void JoinWithNeighbour(const Place& place);
 
   ListChunks chunks_;
@@ -201,7 +206,7 @@ enum ListEncoding : uint8_t {
 class ListReader {
  public:
   explicit ListReader(const Object& object);
-  // Reads a copy of chunks(), which needs no lock.
+  // Reads from a copy of another reader's chunks(). Such a copy can be read without a lock.
   explicit ListReader(const ListChunks& chunks) : chunks_(&chunks), packed_(std::string_view()) {}
 
   size_t size() const { return chunks_ != nullptr ? chunks_->size() : packed_.size(); }
@@ -236,20 +241,23 @@ class ListWriter {
   void Insert(size_t position, std::string_view text);
   void Replace(size_t position, std::string_view text);
   void Erase(size_t begin, size_t end);
-  // Raises the change event without changing anything. WATCH does not see it. The list must exist.
+  // Raises a change event for the key without modifying the list. WATCH ignores this event. The
+  // list must exist.
   void TouchUnwatched() {
     edit_.KeepUnwatched();
     edit_.Touch();
   }
-  // Passes the first or last element to `show`, and erases it. The list must exist.
+  // Passes the first element (or the last, if `last` is true) to `show`, and then erases it. The
+  // list must exist.
   void Pop(bool last, FunctionRef<void(std::string_view)> show);
-  // Erases the first or last `limit` elements that equal `text`. Returns their number.
+  // Erases up to `limit` elements that equal `text`, searching from the tail if `from_end` is true.
+  // Returns the number erased.
   size_t EraseEqual(std::string_view text, size_t limit, bool from_end);
 
  private:
   LargeList* large() const;
-  // Changes the packed block. If the result would be too large, converts the list to a LargeList
-  // instead and returns false.
+  // Applies a change to the packed block. If the result would be too large, converts the list to a
+  // LargeList instead, and returns false without applying the change.
   bool ChangePacked(size_t at, size_t removed, std::string_view packed, size_t added);
   void Apply(const PackedList::Change& change);
   void MakeLarge();

@@ -20,7 +20,7 @@ namespace kiwi::keyspace {
 // elements can be compared directly. https://github.com/antirez/listpack
 
 enum : uint8_t {
-  kElementString6 = 0x80,  // plus a 6-bit length; smaller bytes are 7-bit integers
+  kElementString6 = 0x80,  // ORed with a 6-bit length; lower values are 7-bit integers
   kElementInt13 = 0xc0,
   kElementString12 = 0xe0,
   kElementString32 = 0xf0,
@@ -33,7 +33,7 @@ enum : uint8_t {
 // The layout of a packed element.
 struct ElementShape {
   size_t head = 1;  // header bytes
-  size_t size = 0;  // payload bytes; may exceed the input
+  size_t size = 0;  // payload bytes; not checked against the input's size
   bool is_string = false;
 };
 // Reads the layout of the first element of `in`, which is not empty.
@@ -90,7 +90,7 @@ void AppendElement(std::string_view text, std::string* out);
 void AppendNumber(int64_t number, std::string* out);
 size_t PackedNumberBytes(int64_t number);
 
-// One packed element. A short one needs no allocation.
+// Holds the packed encoding of one element. A short element needs no heap allocation.
 class PackedElement {
  public:
   explicit PackedElement(std::string_view text);

@@ -164,8 +164,8 @@ void SetWriter::ConvertToFields() {
   if (const Object* const object = ints_->object(); object != nullptr) {
     const SortedInts ints = *IntsOf(*object);
     for (size_t i = 0; i < ints.size(); ++i) values.push_back(ints.At(i));
-    // Overwrite the value with an empty block instead of deleting the key, so that it keeps its
-    // time to live and its LRU/LFU state.
+    // Overwrite the value with an empty block instead of deleting the key, so that the key keeps
+    // its time to live and its LRU/LFU state.
     const char empty[PackedHash::kHeaderBytes] = {};
     ints_->PutBlock(Type::kSet, kHashPacked, {empty, sizeof(empty)});
   }

@@ -1,8 +1,9 @@
-// Sets. A set that holds only integers is one sorted block (encoding "intset"). Any other set is
-// stored like a hash without values: packed while it is small ("listpack"), and as a table
+// The set type. A set that holds only integers is one sorted block (encoding "intset"). Any other
+// set is stored like a hash without values: packed while it is small ("listpack"), and as a table
 // otherwise ("hashtable"). The order of members is replicated state.
 //
-// The object must be of Type::kSet, and changes require the key's stripe to be held exclusively.
+// Objects passed to this API must be of Type::kSet. Changes require the key's stripe lock in
+// exclusive mode.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +18,8 @@
 
 namespace kiwi::keyspace {
 
-// The encodings that a set has besides those of a hash. The numbers are part of the stored format.
+// Sets use these encodings in addition to the HashEncoding values. The numbers are part of the
+// stored format.
 enum SetEncoding : uint8_t {
   kSetInts = 3,      // a block of integers (SortedInts)
   kSetIntsBlob = 4,  // the same block in a Blob
@@ -33,9 +35,10 @@ class SortedInts {
   // Returns the index of the first element >= value, or size().
   size_t LowerBound(int64_t value) const;
   bool Contains(int64_t value) const;
-  bool Valid() const;  // for untrusted blocks
+  bool Valid() const;  // Validates an untrusted block.
 
-  std::string With(int64_t value) const;  // `value` must be absent
+  // Returns a copy of the block with `value` added. The block must not contain it yet.
+  std::string With(int64_t value) const;
   std::string Without(size_t i) const;
   static std::string Of(int64_t value);
 
@@ -44,8 +47,8 @@ class SortedInts {
   std::string_view block_;
 };
 
-// Reads a set. Views stay valid until the set is changed, except that the view of an intset's
-// member is valid only until the next call.
+// Reads a set. Returned views stay valid until the set is changed. For an intset, however, a view
+// is valid only until the next call on this reader.
 class SetReader {
  public:
   explicit SetReader(const Object& object);
@@ -67,7 +70,7 @@ class SetReader {
   mutable StringScratch scratch_;
 };
 
-// Adapts a set for code that reads hash fields. The values are empty.
+// Presents a set's members as hash fields with empty values, for code that reads hashes.
 struct MembersAsFields {
   const SetReader& set;
   size_t size() const { return set.size(); }
@@ -94,8 +97,8 @@ class SetWriter {
 
   Db& db_;
   const std::string_view key_;
-  std::optional<Edit> ints_;          // used while the set is missing or an intset
-  std::optional<HashWriter> fields_;  // used otherwise
+  std::optional<Edit> ints_;          // used while the key is missing or holds an intset
+  std::optional<HashWriter> fields_;  // used for all other encodings
 };
 
 }  // namespace kiwi::keyspace

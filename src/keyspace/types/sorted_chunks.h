@@ -1,5 +1,5 @@
-// A sorted container of copy-on-write chunks. Copying it takes one step per chunk, and a change
-// copies at most one chunk.
+// A sorted container that stores its elements in copy-on-write chunks. Copying the container takes
+// time linear in the number of chunks, and a change copies at most one chunk.
 #pragma once
 
 #include <algorithm>
@@ -94,7 +94,8 @@ class SortedChunks {
   // The container must not have an element with the same key.
   T& Insert(T item) {
     Place place = PlaceOf(KeyOf()(item));
-    if (place.chunk == chunks_.size()) {  // Appending in order fills each chunk completely.
+    // A new largest key. Appending in order fills chunks completely.
+    if (place.chunk == chunks_.size()) {
       if (chunks_.empty() || chunks_.back()->size() == kMax) chunks_.emplace_back();
       place = {chunks_.size() - 1, chunks_.back()->size()};
     } else if (chunks_[place.chunk]->size() == kMax) {
@@ -161,7 +162,7 @@ class SortedChunks {
     size_t chunk;
     size_t at;
   };
-  // A summary of a chunk, so that a search need not read it.
+  // A chunk's entry in index_, which lets a search skip the chunk without reading it.
   struct Indexed {
     Key last;
     const T* items;
@@ -169,7 +170,7 @@ class SortedChunks {
   };
 
   static constexpr size_t kMax = 63;
-  // string_view keys are not copied into index_, because they point into elements that may move.
+  // There is no index_ for string_view keys, because they point into elements that may move.
   static constexpr bool kHasIndex = !std::is_same_v<Key, std::string_view>;
   static constexpr size_t kChunkBytes = AllocationSize(Cow<std::vector<T>>::kNodeBytes) +
                                         sizeof(Cow<std::vector<T>>) +
@@ -198,8 +199,8 @@ class SortedChunks {
       return *chunks_[chunk];
     }
   }
-  // Finds the first element for which `before` is false. Prefetches, because each step of a plain
-  // binary search would miss the cache.
+  // Finds the first element for which `before` is false. Uses prefetching, because each step of a
+  // plain binary search would be a cache miss.
   template <typename Before>
   Place Partition(Before before) const {
     const size_t chunk = FindChunk(before);
@@ -226,7 +227,7 @@ class SortedChunks {
     return Partition([&](const Key& other) { return !(key < other); });
   }
 
-  // Splits the full chunk at `place` in half. Returns where `place` is afterwards.
+  // Splits the full chunk at `place` in half. Returns the same position, adjusted for the split.
   Place Split(Place place) {
     std::vector<T>& lower = chunks_[place.chunk].Own();
     const size_t keep = kMax / 2;
@@ -265,7 +266,7 @@ class SortedChunks {
   }
 
   size_t size_ = 0;
-  std::vector<Cow<std::vector<T>>> chunks_;  // none is empty
+  std::vector<Cow<std::vector<T>>> chunks_;  // No chunk is empty.
   std::vector<Indexed> index_;               // one per chunk, if kHasIndex
 };
 

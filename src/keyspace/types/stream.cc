@@ -97,8 +97,9 @@ const StreamEntry* StreamLookup::Find(StreamId id) {
     }
     return true;
   };
-  // Start a new search unless `id` lies ahead in the current leaf. Also do so if that leaf runs
-  // out: when it ends with deleted entries, its id range may overlap the next leaf's.
+  // Continue in the current leaf if `id` lies ahead in it; otherwise look up the leaf again. Also
+  // look it up if the current leaf runs out before `id`: a leaf that ends with deleted entries may
+  // have an id range that overlaps the next leaf's.
   if (!reader_ || id < entry_.id || id > leaf_->last() || !advance()) {
     reader_.reset();
     const Cow<StreamLeaf>* const found = entries_.leaves_.AtOrBefore(id);
@@ -120,8 +121,9 @@ void Stream::Add(StreamId id, std::span<const std::string_view> fields,
                  const KeyspaceOptions& options) {
   size_t bytes = 0;
   for (const std::string_view field : fields) bytes += field.size();
-  // Drop a last leaf that starts at or after `id`, or the leaves would be out of order. Such a leaf
-  // has no live entries: trimming emptied it, and XSETID then lowered last_id.
+  // If the last leaf starts at or after `id`, drop it to keep the leaves in order. This happens
+  // only if trimming has emptied the leaf and XSETID has then lowered last_id, so no live entry is
+  // lost.
   if (!leaves_.empty() && id <= leaves_.back()->first()) {
     const StreamId first = leaves_.back()->first();
     leaf_bytes_ -= BytesOf(*leaves_.back());

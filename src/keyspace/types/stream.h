@@ -54,8 +54,8 @@ class StreamEntries {
   size_t leaf_bytes_ = 0;
 };
 
-// Finds entries by id. Each search resumes where the last one ended, so ascending ids are cheap.
-// The entries must not change meanwhile.
+// Finds stream entries by id. Each search resumes where the last one ended, so looking up ids in
+// ascending order is cheap. The stream must not change while this object is in use.
 class StreamLookup {
  public:
   explicit StreamLookup(const StreamEntries& entries) : entries_(entries) {}
@@ -75,7 +75,7 @@ struct StreamTrim {
   By by = By::kNothing;
   uint64_t length = 0;       // entries to keep
   StreamId id;               // lowest id to keep
-  bool approximate = false;  // whole leaves only
+  bool approximate = false;  // If true, only whole leaves are removed.
   uint64_t limit = 0;        // maximum entries to remove; 0 for no limit
 };
 
@@ -101,10 +101,10 @@ class Stream : public StreamEntries {
   bool Remove(StreamId id);
   // Returns true if Trim would remove an entry.
   bool Trims(const StreamTrim& trim) const;
-  // Removes the oldest entries and returns their number. If many leaves are removed, they go to
-  // *garbage, for the caller to free in the background.
+  // Removes the oldest entries and returns their number. If many leaves are removed, they are moved
+  // to *garbage, so that the caller can free them in the background.
   uint64_t Trim(const StreamTrim& trim, std::shared_ptr<void>* garbage);
-  // Appends an untrusted leaf. Returns false if it is malformed.
+  // Validates a leaf from untrusted input, and appends it. Returns false if it is malformed.
   bool LoadLeaf(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
 
   const Groups& groups() const { return groups_; }
@@ -124,9 +124,10 @@ class Stream : public StreamEntries {
   // Applies `convert` to every timestamp in the groups.
   void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
 
-  // The state of XADD IDMP. Null if the stream has never had any.
+  // Returns the deduplication state for XADD IDMP, or null if the stream has never had any.
   const StreamProducers* producers() const { return producers_ ? &**producers_ : nullptr; }
-  // Returns the state of XADD IDMP for modification, and creates it with `limits` if necessary.
+  // Returns the deduplication state for XADD IDMP, for modification. Creates it with `limits` if
+  // necessary.
   StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
 
   // Returns how many entries were ever added up to and including `id`, or StreamGroup::kUnknown if

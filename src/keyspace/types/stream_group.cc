@@ -87,7 +87,8 @@ void StreamGroup::Save(ValueSink& out) const {
   out.AppendString(name);
   last_id.Save(out);
   out.AppendVarint(static_cast<uint64_t>(entries_read));
-  // A pending entry refers to its consumer by index.
+  // In the saved format, a pending entry refers to its consumer by index. This maps names to
+  // indexes.
   std::unordered_map<std::string_view, uint64_t> numbers;
   out.AppendVarint(consumers_.size());
   consumers_.ForEach([&](const Cow<StreamConsumer>& consumer) {

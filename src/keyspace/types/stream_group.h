@@ -29,25 +29,27 @@ struct StreamConsumer {
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
-// PendingEntry::consumer points to this sentinel if XNACK has released the entry. Only its address
-// is compared.
+// PendingEntry::consumer points to this sentinel if XNACK has released the entry. The sentinel is
+// recognised by its address, not by its contents.
 inline const std::string kNoConsumer;
 
 struct PendingEntry {
   bool released() const { return consumer == &kNoConsumer; }
 
   StreamId id;
-  int64_t delivered_ms = 0;  // For a released entry, its ReleasedEntry::turn instead.
+  int64_t delivered_ms = 0;  // Last delivery time. For a released entry, holds ReleasedEntry::turn.
   uint64_t deliveries = 0;
-  // Points to StreamConsumer::name, which all copies of the consumer share, or to kNoConsumer. A
-  // consumer is removed only together with its pending entries.
+  // The owning consumer, or &kNoConsumer. Points to StreamConsumer::name, which all copies of the
+  // consumer share. The pointer cannot dangle, because removing a consumer also removes its pending
+  // entries.
   const std::string* consumer = nullptr;
 };
-// Trivial copies matter, because each insertion or removal shifts about half a chunk of entries.
+// PendingEntry must be cheap to copy, because each insertion or removal shifts about half a chunk
+// of entries.
 static_assert(std::is_trivially_copyable_v<PendingEntry>);
 
-// An entry that XNACK has released. Released entries are delivered again in order of `turn`, their
-// order of release.
+// An entry that XNACK has released. Such entries are redelivered in the order in which they were
+// released, which `turn` records.
 struct ReleasedEntry {
   int64_t turn = 0;
   StreamId id;
@@ -86,8 +88,8 @@ class StreamGroup {
   // Removes an existing consumer and its pending entries. Returns the number of those entries.
   size_t RemoveConsumer(std::string_view consumer);
 
-  // Makes the entry pending for `consumer`, taking it from any other. The caller must set
-  // delivered_ms and deliveries, which are 0 if the entry was not pending.
+  // Makes the entry pending for `consumer`, taking it away from its previous consumer, if any. The
+  // caller must set delivered_ms and deliveries, which are 0 if the entry was not pending before.
   PendingEntry& Assign(StreamId id, StreamConsumer& consumer);
   // Makes the entry pending without a consumer (XNACK), and queues it last among the released
   // entries.

@@ -16,7 +16,8 @@ struct StreamId {
 
   static constexpr StreamId Max() { return {UINT64_MAX, UINT64_MAX}; }
 
-  // These return false, and change nothing, at the limit of the id range.
+  // Increment and Decrement return false, and change nothing, if the id would leave the valid
+  // range.
   bool Increment() {
     if (*this == Max()) return false;
     if (++seq == 0) ++ms;

@@ -75,7 +75,8 @@ void StreamLeaf::Append(StreamId id, std::span<const std::string_view> fields) {
   }
   AppendNumber(kFixedElements + (same ? count : 2 * count + 1), &block_);
   elements_bytes_ += BytesInListpack(std::string_view(block_).substr(begin));
-  // std::string has doubled its capacity. Shrink it to the smallest size class that fits.
+  // If std::string has just grown, it has doubled its capacity. Shrink it to the smallest size
+  // class that fits.
   if (block_.capacity() > capacity) {
     std::string fitting;
     fitting.reserve(AllocationSize(block_.size() + 1) - 1);

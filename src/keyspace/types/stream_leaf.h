@@ -1,15 +1,17 @@
 // A leaf holds consecutive entries of a stream, packed into one block. The block has the same
-// elements as the listpack that Redis would use, except for its two counters and the trailing
-// lengths. The leaf also tracks the size of that listpack, so that it fills up exactly when Redis's
-// would, and approximate trimming removes the same entries.
+// elements as the listpack that Redis would use, but omits Redis's two counters (live and deleted
+// entries) and the length that trails each element. The leaf also tracks how large Redis's listpack
+// would be, so that it fills up at exactly the same point, and approximate trimming removes the
+// same entries as in Redis.
 //
 // A block starts with the field names of its first entry: their count, the names, and a 0. Each
 // entry then consists of flags, two numbers for its id relative to the first id, its values, and
-// its element count. If an entry has different field names, their count follows its id, and each
-// name precedes its value.
+// its element count. If an entry's field names differ from the first entry's, a field count follows
+// its id, and each name precedes its value.
 //
 // Each entry's id is at least the leaf's first id, and above the ids of all live entries before it.
-// Deleted entries impose no order, because XSETID may set the stream's last id back below them.
+// It may be below the id of an earlier deleted entry, because XSETID can lower the stream's last id
+// after a deletion.
 #pragma once
 
 #include <cstddef>
@@ -50,7 +52,7 @@ class StreamLeaf {
   StreamId first() const { return first_; }
   StreamId last() const { return last_; }        // last appended id; no live id is greater
   uint32_t live() const { return live_; }        // entries that are not deleted
-  uint32_t deleted() const { return deleted_; }  // still stored in the block
+  uint32_t deleted() const { return deleted_; }  // entries marked deleted but still in the block
   std::string_view block() const { return block_; }
   size_t listpack_bytes() const;  // size of the equivalent Redis listpack
   size_t memory_bytes() const;    // memory of the block
@@ -58,7 +60,8 @@ class StreamLeaf {
   // The id must be above first() and above all live entries.
   void Append(StreamId id, std::span<const std::string_view> fields);
   void Remove(const StreamEntry& entry);  // `entry` must belong to this leaf
-  // Adopts an untrusted block. Returns false if it is malformed or contradicts the counts.
+  // Fills the leaf from an untrusted block. Returns false if the block is malformed or does not
+  // match the counts `live` and `deleted`.
   bool Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
 
  private:

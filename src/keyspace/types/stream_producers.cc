@@ -9,8 +9,8 @@ size_t BytesOfName(std::string_view name) {
   return AllocationSize(Cow<std::string>::kNodeBytes) + AllocationSize(name.size() + 1);
 }
 
-// Estimates a producer's memory from its record count alone. The estimate must be the same after
-// loading a checkpoint, whereas the real chunk layout may differ.
+// Estimates a producer's memory from its record count, not from the real chunk layout. The layout
+// may differ after a checkpoint is loaded, but the estimate must stay the same.
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +
@@ -35,7 +35,8 @@ std::optional<StreamId> StreamProducers::Find(std::string_view producer, std::st
   return record->id;
 }
 
-// Creates the producer if necessary, and removes it if `change` leaves it without records.
+// Calls `change` on the named producer, creating the producer first if necessary. Removes the
+// producer if it has no records afterwards.
 void StreamProducers::Change(std::string_view name, FunctionRef<void(Producer&)> change) {
   Cow<Producer>* found = producers_.Change(name);
   if (found == nullptr) {
@@ -45,7 +46,8 @@ void StreamProducers::Change(std::string_view name, FunctionRef<void(Producer&)>
     bytes_ -= BytesOfProducer(**found);
   }
   Producer& producer = found->Own();
-  // Keep the name alive, because `name` may point into it.
+  // Hold a reference to the producer's name, because the `name` argument may point into it and the
+  // producer may be erased below.
   const Cow<std::string> held = producer.name;
   change(producer);
   if (producer.by_age.empty()) {

@@ -1,9 +1,9 @@
 // Remembers the recent messages of each producer of a stream, so that XADD IDMP can recognise a
-// duplicate. A record maps a message's idempotent id to the id of its entry.
+// duplicate. A record maps a message's idempotent id to the id of the stream entry that it created.
 //
-// Two limits bound the records: their number per producer, and their age. The age is computed from
-// the timestamp in the entry's id. Find ignores an expired record, and later writes to the stream
-// remove it. Copies are cheap, because the parts are copied on write.
+// Records are limited in number per producer, and in age. The age is computed from the timestamp in
+// the entry's id. Find ignores an expired record, and later writes to the stream remove it. Copying
+// a StreamProducers is cheap, because its parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -31,7 +31,7 @@ class StreamProducers {
     static constexpr uint64_t kRecordsMax = 10'000;
 
     uint64_t duration_s = 100;
-    uint64_t records = 100;  // For each producer.
+    uint64_t records = 100;  // Maximum number of records per producer.
 
     bool Valid() const {
       return duration_s > 0 && duration_s <= kDurationMax && records > 0 && records <= kRecordsMax;
@@ -71,7 +71,7 @@ class StreamProducers {
   // missing or has expired.
   std::optional<StreamId> Find(std::string_view producer, std::string_view message,
                                int64_t unix_ms) const;
-  // Adds or replaces a record. Drops the producer's oldest one if it then has too many.
+  // Adds or replaces a record. If the producer then has too many records, drops its oldest one.
   void Add(std::string_view producer, std::string_view message, StreamId id);
   // Removes up to `count` expired records, the oldest first.
   void RemoveExpired(int64_t unix_ms, size_t count);

@@ -52,8 +52,8 @@ StreamWriter::StreamWriter(Db& db, std::string_view key, Of changes) : edit_(db,
   if (changes == Of::kGroups) edit_.KeepUnwatched();
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kStream, "another type");
   if (edit_.object() == nullptr) {
-    // Copy the XADD IDMP limits into the new stream, so that a later change of the settings does
-    // not affect it.
+    // Copy the XADD IDMP limits from the settings into the new stream, so that changing the
+    // settings later does not affect this stream.
     const StreamProducers::Limits limits = {static_cast<uint64_t>(options().stream_idmp_duration),
                                             static_cast<uint64_t>(options().stream_idmp_maxsize)};
     Stream stream;

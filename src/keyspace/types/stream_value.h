@@ -1,5 +1,5 @@
-// Streams as values of keys. The object must be of Type::kStream, and changes require the key's
-// stripe to be held exclusively.
+// The stream type: stores a Stream as a key's value. Objects passed to this API must be of
+// Type::kStream. Changes require the key's stripe lock in exclusive mode.
 #pragma once
 
 #include <cstdint>
@@ -36,12 +36,12 @@ inline const Stream& StreamOf(const Object& object) {
 // the key must not be changed in any other way.
 class StreamWriter {
  public:
-  // The part of the stream that the writer changes. kGroups means that only consumer groups change,
-  // which WATCH ignores, as in Redis.
+  // Says which part of the stream the writer changes. With kGroups, only consumer groups change,
+  // and WATCH ignores the change, as in Redis.
   enum class Of : uint8_t { kEntries, kGroups };
 
   StreamWriter(Db& db, std::string_view key, Of changes = Of::kEntries);
-  // Replaces whatever the key holds.
+  // Replaces the key's current value, of any type, with `contents`.
   StreamWriter(Db& db, std::string_view key, Stream contents);
   ~StreamWriter();
   StreamWriter(const StreamWriter&) = delete;

@@ -1,5 +1,7 @@
-// Strings. Integers are stored as numbers, short strings inline, and long ones in a Blob. The
-// object must be of Type::kString, and changes require the key's stripe to be held exclusively.
+// The string type. Integers are stored as numbers, short strings inline, and long ones in a Blob.
+//
+// Objects passed to this API must be of Type::kString. Changes require the key's stripe lock in
+// exclusive mode.
 #pragma once
 
 #include <cstdint>
@@ -14,8 +16,8 @@ namespace kiwi::keyspace {
 // The encodings of a string. The numbers are part of the stored format.
 enum StringEncoding : uint8_t {
   kStringInt = 0,     // 8 bytes, a signed integer
-  kStringInline = 1,  // the bytes
-  kStringBlob = 2,    // a Blob beside the object
+  kStringInline = 1,  // the string's bytes, stored in the object
+  kStringBlob = 2,    // a Blob, stored outside the object
 };
 
 // Holds the digits of a string that is stored as an integer.
@@ -35,10 +37,12 @@ void StringSetInt(Db& db, std::string_view key, int64_t value, int64_t expire_at
 // StringAppend and StringSetRange return the new length. They create a missing key, and keep the
 // time to live of an existing one.
 size_t StringAppend(Db& db, std::string_view key, std::string_view bytes);
-// Writes `bytes` at `offset`. A shorter string is first padded with zero bytes.
+// Writes `bytes` at `offset`. If the string is shorter than `offset`, it is first padded with zero
+// bytes.
 size_t StringSetRange(Db& db, std::string_view key, size_t offset, std::string_view bytes);
-// Returns writable bytes [offset, offset + size), valid until the next operation on the key. A
-// short or missing string is padded with zeros.
+// Returns a writable pointer to the bytes [offset, offset + size), valid until the next operation
+// on the key. If the string is too short or the key is missing, the value is first padded with
+// zeros.
 char* StringOpen(Db& db, std::string_view key, size_t offset, size_t size);
 // Sets the key to `size` bytes that `fill` writes. `fill` may read the old value.
 void StringBuild(Db& db, std::string_view key, size_t size, int64_t expire_at_ms,

@@ -1,5 +1,6 @@
-// The table of data types. Checkpoints, snapshots, digests, COPY and OBJECT ENCODING use a type
-// only through its TypeSpec and its Body. README.md explains how to add a type.
+// The table of data types. Checkpoints, snapshots, digests, COPY and OBJECT ENCODING are generic:
+// they access a value only through its type's TypeSpec and through Body. README.md explains how to
+// add a type.
 #pragma once
 
 #include <array>
@@ -61,18 +62,18 @@ struct ElementRange {
 
 struct ElementCursor {
   size_t size = 0;  // number of elements in the whole value
-  // Visits the elements of the range. Call it only once. Views are valid during the visit; those
-  // from HoldElements on a sorted set are valid as long as the cursor.
+  // Visits the elements of the range. Call it only once. An element's views are valid only during
+  // the callback, except that with HoldElements on a sorted set they live as long as the cursor.
   std::function<void(FunctionRef<void(const Element&)>)> for_each;
-  bool is_held = false;  // reads a frozen copy, and needs no lock
+  bool is_held = false;  // True if the cursor reads a frozen copy, which needs no lock.
   bool has_expiring_fields = false;
 };
 
-// Returns a cursor over the value itself. Hold the stripe, and leave the value unchanged, until the
-// visit ends.
+// Returns a cursor that reads the value in place. The caller must hold the stripe lock, and must
+// not change the value, until the visit ends.
 ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
-// Returns a cursor over a frozen copy of the value. The stripe must be held during this call, and
-// released before the cursor is used.
+// Returns a cursor over a frozen copy of the value. The caller must hold the stripe lock during
+// this call, and release it before using the cursor.
 ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
                            const ElementRange& range = {});
 
@@ -82,15 +83,17 @@ struct TypeSpec {
   std::string_view name;  // the name that TYPE reports
   // Returns the name for OBJECT ENCODING.
   std::string_view (*encoding_name)(const Object& object);
-  // Returns true if this encoding is inline and the untrusted bytes are a valid value of it.
+  // Returns true if `encoding` is an inline encoding, and the untrusted bytes in `value` are valid
+  // for it.
   bool (*valid_inside)(uint8_t encoding, std::string_view value);
   // Reads what Body::Save wrote. The caller owns the result. Returns null for an unknown encoding
   // or malformed bytes.
   Body* (*load)(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
-  // Adds the value, so that equal values have equal digests, whatever their encodings.
+  // Adds the value to `digest`. Equal values must give equal digests, whatever their encodings.
   void (*digest)(const Object& object, Digest& digest);
-  // Opens a cursor over the elements; null for a type without elements. If `hold` is not null and
-  // the encoding can be frozen cheaply, the cursor reads a frozen copy and has is_held set.
+  // Opens a cursor over the value's elements. This function pointer is null for a type without
+  // elements. If `hold` is not null and the encoding can be frozen cheaply, the cursor reads a
+  // frozen copy and has is_held set.
   ElementCursor (*cursor)(const Object& object, const ElementRange& range,
                           Keyspace* hold) = nullptr;
 };
@@ -99,7 +102,8 @@ const TypeSpec& RowOf(Type type);
 // Looks up an untrusted type number. Returns null if it is unknown.
 const TypeSpec* FindType(uint8_t number);
 
-// The rows, each defined with its type: kStringType and so on.
+// Declares each type's TypeSpec (kStringType and so on), which is defined in that type's source
+// file.
 #define KIWI_ROW(name) extern const TypeSpec k##name##Type;
 KIWI_TYPES(KIWI_ROW)
 #undef KIWI_ROW

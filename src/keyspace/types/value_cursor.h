@@ -1,5 +1,6 @@
-// Cursors that read a large string or hash in steps, as it was when the cursor was created. The
-// key's stripe must be held during construction, and not afterwards (body_cursor.h).
+// Cursors that read a large string or hash in steps, and see the value as it was when the cursor
+// was created. The caller must hold the key's stripe lock while constructing a cursor, and release
+// it before using the cursor (see body_cursor.h).
 #pragma once
 
 #include <memory>
@@ -15,17 +16,17 @@
 
 namespace kiwi::keyspace {
 
-// Reads a range of a string that is too long to copy under one lock.
+// Reads a range of a string that is too long to copy while holding the stripe lock.
 class StringCursor {
  public:
-  // Returns true if the string is in a Blob, which the cursor requires.
+  // Returns true if a StringCursor can read the string, which must be stored in a Blob.
   static bool Can(const Object& object) { return object.encoding() == kStringBlob; }
   StringCursor(Keyspace& keyspace, const Object& object, size_t offset, size_t size)
       : size_(size), cursor_(keyspace, static_cast<Blob&>(*object.body()), offset, size) {}
 
   size_t size() const { return size_; }
   void AppendTo(std::string* out);
-  // Appends up to one piece. Returns false at the end.
+  // Appends the next part of the range, at most one Blob piece, to *out. Returns false at the end.
   bool Next(std::string* out) { return cursor_.Next(out); }
 
  private:
@@ -45,8 +46,8 @@ class HashCursor {
   HashCursor(const Db& db, const Object& object)
       : HashCursor(db, object, 0, HashReader(object).size()) {}
 
-  // Returns the number of fields that ForEach visits. If the cursor skips expired fields, this is
-  // correct only if it covers the whole hash.
+  // Returns the number of fields that ForEach visits. For a cursor that skips expired fields, the
+  // result is correct only if the cursor's range is the whole hash.
   size_t size() const;
   size_t begin() const { return begin_; }
   void ForEach(FunctionRef<void(HashField)> visit);
@@ -65,8 +66,8 @@ class HashCursor {
   int64_t now_ms_ = 0;
 };
 
-// Returns a reference to the field that outlives the lock. Returns null if the field is missing or
-// the hash is packed.
+// Returns a reference to the field's node, which stays valid after the stripe lock is released.
+// Returns null if the field is missing or the hash is packed.
 std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view field);
 
 // Collects all fields of a HashCursor, for random access.

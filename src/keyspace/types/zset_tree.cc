@@ -245,7 +245,7 @@ void ZsetTree::ForEach(size_t begin, size_t end, bool reverse,
 void ZsetTree::InsertInOrder(ScoredNode* node) {
   const ScoredMember item = node->item();
   NodeOrder::Place place = ChunkFor(item);
-  if (order_.AtEnd(place)) {  // Appending in order fills each chunk completely.
+  if (order_.AtEnd(place)) {  // A new last member. Appending in order fills chunks completely.
     if (order_.size() > 0) place = order_.Last();
     if (order_.size() == 0 || order_.At(place).size == NodeChunk::kMax) {
       NodeChunk* const first = NodeChunk::New(1);
@@ -281,8 +281,8 @@ void ZsetTree::EraseInOrder(const ScoredMember& item) {
   NodeChunk* const chunk = order_.Take(place);
   chunk->Erase(chunk->Find(item));
   order_.Put(place, NodeChunk::Fit(chunk, chunk->size));
-  // Merge the chunk with a small neighbour. Try the previous one first, because members are often
-  // removed in ascending order, which leaves that one small.
+  // Merge the chunk with a small neighbour. Try the previous chunk first: members are often removed
+  // in ascending order, so that chunk is likely to be small.
   const auto fits_next = [this](const NodeOrder::Place& lower) {
     const NodeOrder::Place upper = order_.Next(lower);
     return !order_.AtEnd(upper) && order_.At(lower).size + order_.At(upper).size <= kFilled;

@@ -1,6 +1,7 @@
-// The large form of a sorted set. Each member is an immutable node, which two structures point to.
-// A ChunkDirectory ordered by (score, member) serves queries by rank and score. An unordered array
-// with a hash index serves lookups by member, and its positions are the cursors of ZSCAN.
+// The encoding for large sorted sets. Each member is an immutable node, and two structures point to
+// the nodes. The first, a ChunkDirectory ordered by (score, member), serves queries by rank and by
+// score. The second, an unordered array with a hash index, serves lookups by member; ZSCAN uses
+// positions in this array as its cursors.
 //
 // Chunks are reference counted and copied on write. So a checkpoint or a long read can freeze the
 // set just by taking references to the chunks.
@@ -29,7 +30,7 @@ inline bool operator<(const ScoredMember& a, const ScoredMember& b) {
   return a.score != b.score ? a.score < b.score : a.member < b.member;
 }
 
-// One allocation: this header and the member's bytes.
+// A member and its score. The member's bytes follow this header in the same allocation.
 class ScoredNode {
  public:
   static ScoredNode* New(const ScoredMember& item);
@@ -50,7 +51,7 @@ class ScoredNode {
 // A chunk of node pointers, which follow this header in the same allocation. The chunk holds a
 // reference to each node.
 struct alignas(8) NodeChunk {
-  using Bound = double;                  // the greatest score
+  using Bound = double;                  // the highest score in the chunk
   static constexpr uint32_t kMax = 126;  // fills 1 KiB, with the header
   std::atomic<uint32_t> refs{1};
   uint32_t size = 0;
@@ -78,7 +79,7 @@ struct alignas(8) NodeChunk {
 };
 using NodeOrder = ChunkDirectory<NodeChunk>;
 
-// A frozen copy of a range of ranks, which can be read without a lock.
+// A frozen copy of the members in a rank range. It can be read without a lock.
 class ScoredRange {
  public:
   size_t size() const { return end_ - begin_; }
@@ -104,7 +105,8 @@ class ZsetTree final : public Body {
   const ScoredNode* Find(std::string_view member) const;
   ScoredMember At(size_t rank) const;
   size_t RankOf(const ScoredMember& item) const;  // the number of members before the item
-  // Returns the number of members with a lower score, or with `and_equal` a lower or equal one.
+  // Returns the number of members whose score is below `score`, or at most `score` if `and_equal`
+  // is true.
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
@@ -112,7 +114,7 @@ class ZsetTree final : public Body {
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
   ScoredRange Range(size_t begin, size_t end) const { return {order_, begin, end}; }
-  // Returns the member at `position` < size() of the unordered array, for ZSCAN.
+  // Returns the member at `position` in the unordered array, for ZSCAN. Requires position < size().
   ScoredMember AtPosition(size_t position) const { return NodeAt(position)->item(); }
 
   void Add(const ScoredMember& item);  // The member must be absent.

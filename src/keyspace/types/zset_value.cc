@@ -82,7 +82,8 @@ std::vector<ScoredMember> PackedZset::Items() const {
 }
 
 std::string PackedZset::With(const ScoredMember& item, const Place& old) const {
-  // A higher score moves the entry towards the end, and a lower one towards the start.
+  // Search only the part of the block into which the entry can move: after its old position if the
+  // score rises, and before it otherwise.
   const bool rises = old.found && item.score >= old.score;
   size_t at = rises ? old.end : 0;
   const size_t end = rises ? block_.size() : old.begin;

@@ -1,6 +1,8 @@
-// Sorted sets. A small one is packed into one block, ordered by score and member (encoding
-// "listpack"), and a larger one is a ZsetTree ("skiplist"). The object must be of Type::kZset, and
-// changes require the key's stripe to be held exclusively.
+// The sorted set type. A small sorted set is packed into one block, ordered by score and member
+// (encoding "listpack"), and a larger one is a ZsetTree ("skiplist").
+//
+// Objects passed to this API must be of Type::kZset. Changes require the key's stripe lock in
+// exclusive mode.
 #pragma once
 
 #include <cstdint>
@@ -24,8 +26,8 @@ namespace kiwi::keyspace {
 
 class PackedZset {
  public:
-  // A member's entry in the block. For a missing member, the offsets are the end of the block, and
-  // the rank is the number of members.
+  // The location of a member's entry in the block. For a missing member, the offsets point to the
+  // end of the block, and the rank equals the number of members.
   struct Place {
     bool found = false;
     size_t begin = 0;
@@ -39,7 +41,7 @@ class PackedZset {
 
   size_t size() const;
   Place Find(std::string_view member) const;
-  // The members point into the block.
+  // Returns all members with their scores. The member strings are views into the block.
   std::vector<ScoredMember> Items() const;
   // Returns a copy of the block with `item` added or its score updated. `old` must be
   // Find(item.member).
@@ -72,7 +74,8 @@ class ZsetReader {
   std::optional<double> Score(std::string_view member) const;
   std::optional<size_t> Rank(std::string_view member) const;
   ScoredMember At(size_t rank) const { return tree_ != nullptr ? tree_->At(rank) : items()[rank]; }
-  // Returns the number of members with a lower score, or with `and_equal` a lower or equal one.
+  // Returns the number of members whose score is below `score`, or at most `score` if `and_equal`
+  // is true.
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
@@ -100,7 +103,7 @@ class ZsetWriter {
   ZsetWriter(const ZsetWriter&) = delete;
   ZsetWriter& operator=(const ZsetWriter&) = delete;
 
-  // The result of Find, which Set takes to avoid a second lookup. Valid until the next change.
+  // The result of Find. Pass it to Set to avoid a second lookup. Valid until the next change.
   struct Member {
     std::string_view name;
     std::optional<double> score;  // nullopt if the member is not in the set

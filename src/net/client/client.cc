@@ -42,8 +42,8 @@ Value Convert(const redisReply& reply) {
   return value;
 }
 
-// Returns true if the error quotes `argument`, which may be a password. A server that does not know
-// AUTH quotes the arguments in its error, shortened and without line breaks.
+// Returns true if the error reply echoes `argument`, which may be a password. A server without the
+// AUTH command echoes the arguments in its error, truncated and without line breaks.
 bool EchoesArgument(const Value& reply, std::string_view argument) {
   const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
   return reply.error_code() == "ERR" &&
@@ -119,7 +119,8 @@ Status Client::StartTls(const tls::Context& context, const std::string& server_n
   if (!progress.ok()) return progress.status().WithContext(address_);
   if (*progress != tls::Progress::kDone) return Broken("no reply to the TLS handshake");
   tls_ = std::move(session);
-  // In TLS 1.3, only the first reply shows whether the server accepts this side's certificate.
+  // In TLS 1.3 the handshake completes before the server has checked our certificate. Send a PING
+  // to find out whether the certificate was accepted.
   const Status pinged = Command({"PING"}).status();
   if (pinged.ok() || tls_->error().empty()) return pinged;
   return {StatusCode::kInvalidArgument, std::string(pinged.message())};
@@ -180,15 +181,15 @@ Status Client::Write(std::string_view bytes) {
 Result<size_t> Client::WriteSome(std::span<const iovec> pieces) {
   KIWI_RETURN_IF_ERROR(SendUnsent(MSG_DONTWAIT));
   if (has_unsent()) return size_t{0};
-  // Copy the bytes to unsent_ and report them all as accepted, even if the send is short. TLS may
-  // deliver bytes that it has not reported as written, and the caller must know every command that
-  // the server may have seen.
+  // Copy the bytes to unsent_ and report them all as accepted, even if the send is short. The TLS
+  // session may deliver bytes before it reports them as written, and the caller must know about
+  // every command that the server may have seen.
   for (const iovec& piece : pieces) {
     unsent_.append(static_cast<const char*>(piece.iov_base),
                    std::min(piece.iov_len, kChunkBytes - unsent_.size()));
   }
   const size_t taken = unsent_.size();
-  (void)SendUnsent(MSG_DONTWAIT);  // The next call reports a failure.
+  (void)SendUnsent(MSG_DONTWAIT);  // If the send fails, the next call reports the error.
   return taken;
 }
 
@@ -226,7 +227,8 @@ Status Client::ReadReplies(std::vector<Value>* replies) {
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, ReadSome(bytes.data(), bytes.size()));
     if (!n) return {};
     if (*n == 0) return Broken("Server closed the connection");
-    redisReaderFeed(context_->reader, bytes.data(), *n);  // Parsing reports a failure.
+    // If feeding fails, the parser reports the error later.
+    redisReaderFeed(context_->reader, bytes.data(), *n);
     KIWI_RETURN_IF_ERROR(ParseReplies(replies));
   } while (tls_ != nullptr && tls_->HasBuffered());
   return {};

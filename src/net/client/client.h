@@ -47,17 +47,20 @@ bool IsTransientError(const Value& reply);
 // Appends a command as RESP.
 void AppendCommand(const std::vector<std::string_view>& args, std::string* out);
 
-// How to connect and log in. Without a user and a password, the client does not log in.
+// Connection and authentication options. If `user` and `password` are both empty, the client does
+// not log in.
 struct ConnectOptions {
   std::string user = {};  // empty for the default user
   std::string password = {};
   std::shared_ptr<const tls::Context> tls = nullptr;  // Null means plain TCP.
-  // The server's certificate must have this name, which is also sent as SNI. Empty means the host.
+  // The name that the server's certificate must contain; also sent as SNI. If empty, the host that
+  // the client connects to is used.
   std::string server_name = {};
 };
 
-// All methods except Connect fail only with kNetwork: the connection broke, and it is not known
-// which commands took effect. A server's error is a Value.
+// Except for Connect, methods fail only with kNetwork, which means that the connection broke and it
+// is not known which commands took effect. An error reply from the server is not a failure; it is
+// returned as a Value.
 class Client {
  public:
   // Connects and logs in. Returns kNetwork if nobody answers, and kInvalidArgument if the login or
@@ -81,8 +84,9 @@ class Client {
   int fd() const;
   // Sends all bytes, blocking while the socket's buffer is full.
   Status Write(std::string_view bytes);
-  // Accepts as many bytes as it can without blocking, and returns their number. While has_unsent(),
-  // call it again whenever fd() is writable, with no pieces if there is nothing new.
+  // Accepts as many bytes as it can without blocking, and returns how many it took. As long as
+  // has_unsent() is true, call this again whenever fd() is writable; pass an empty `pieces` if
+  // there is nothing new to send.
   Result<size_t> WriteSome(std::span<const iovec> pieces);
   bool has_unsent() const { return !unsent_.empty(); }
   // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the

@@ -5,9 +5,10 @@
 
 namespace kiwi::resp {
 
-// Returns true if `bytes` are exactly one reply in this protocol version; pushes and attributes do
-// not count. Check untrusted bytes with it before sending them, because anything else would make
-// the client match later replies to the wrong requests. Takes linear time.
+// Returns true if `bytes` hold exactly one reply in the given protocol version; pushes and
+// attributes are not replies. Use this to check untrusted bytes before sending them, because
+// malformed or extra replies would make the client match later replies to the wrong requests. Takes
+// linear time.
 bool IsOneReply(std::string_view bytes, int resp_version);
 
 // Returns the text of an error reply, or an empty string for any other reply.

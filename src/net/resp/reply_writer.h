@@ -1,5 +1,6 @@
 // Writes replies in RESP2 or RESP3. Every call appends one value to the buffer. For an aggregate,
-// the call writes only a header with the number of values that follow (for a map, of pairs).
+// the call writes only the header, which gives the number of elements (or, for a map, pairs) that
+// follow.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +9,7 @@
 
 namespace kiwi::resp {
 
-// Not thread-safe. The buffer outlives the writer.
+// Not thread-safe. The buffer must outlive the writer.
 class ReplyWriter {
  public:
   ReplyWriter(std::string* out, int resp_version) : out_(out), resp3_(resp_version == 3) {}
@@ -17,8 +18,8 @@ class ReplyWriter {
   void set_resp_version(int version) { resp3_ = version == 3; }
   std::string& buffer() { return *out_; }
 
-  // Limits the size of the buffer. Once a bulk string does not fit, it and all later ones are left
-  // out, and the reply must be discarded.
+  // Limits the size of the buffer. The first bulk string that does not fit, and all later ones, are
+  // omitted. overflowed() then returns true, and the caller must discard the reply.
   void set_limit(size_t bytes) { limit_bytes_ = bytes; }
   bool overflowed() const { return overflowed_; }
   // Returns false, and records an overflow, if `bytes` more bytes would exceed the limit.

@@ -10,14 +10,15 @@ namespace {
 
 constexpr int64_t kMaxArgsBeforeAuth = 10;
 constexpr int64_t kMaxBulkBeforeAuth = 16384;
-constexpr size_t kSpansKept = 1024;  // capacity that an idle connection keeps
+// An idle connection keeps at most this much capacity in spans_.
+constexpr size_t kSpansKept = 1024;
 constexpr std::string_view kInvalidCrlf = "invalid CRLF in request";
 
 // Returns true if the two bytes at p end a line.
 inline bool IsCrlf(const char* p) { return std::memcmp(p, "\r\n", 2) == 0; }
 
-// Fast path for a length as clients write it: one to nine digits without a leading zero, then CRLF.
-// Returns the position after it, or null if the slow path must decide.
+// Fast path for parsing a length in its usual form: one to nine digits without a leading zero, then
+// CRLF. Returns the position after the CRLF, or null if the caller must use the slow path.
 inline const char* FastLength(const char* p, const char* end, int64_t* value) {
   constexpr ptrdiff_t kMaxDigits = 9;
   const char* const first = p;
@@ -61,8 +62,8 @@ ParseStatus RequestParser::Next(std::string_view input, const ParserLimits& limi
       if (args->size() == before) continue;
       *consumed = skipped;
     } else if (status == ParseStatus::kNeedMore && skipped > 0) {
-      // Forget the partial request, because its offsets depend on whether the caller drops the
-      // skipped bytes.
+      // Empty requests were skipped before this partial one. The caller may or may not drop those
+      // bytes, so the saved offsets could be wrong; parse the request from scratch next time.
       if (bytes_wanted_ > 0) bytes_wanted_ += skipped;
       Reset();
       *consumed = skipped;
@@ -166,7 +167,7 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
 RequestParser::LengthStatus RequestParser::ReadLengthSlow(std::string_view input, size_t at,
                                                           char type, const ParserLimits& limits,
                                                           int64_t* value, size_t* next) {
-  // max_inline_bytes counts the text of the line, so look at one more byte for its CR.
+  // max_inline_bytes excludes the line terminator, so scan one more byte to find the CR.
   const size_t limit = limits.max_inline_bytes + 1;
   const std::string_view line = input.substr(at, limit);
   const size_t from = scanned_ > at ? scanned_ - at : 0;

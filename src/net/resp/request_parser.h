@@ -1,6 +1,6 @@
 // Parses RESP requests (arrays of bulk strings, and inline commands) from a byte stream that may be
-// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike in Valkey, the result
-// never depends on where the stream was split, even for a header line of over 64 KiB.
+// split anywhere. Limits and error messages match Valkey 9.1. Unlike in Valkey, the result never
+// depends on where the stream was split, even for a header line longer than 64 KiB.
 #pragma once
 
 #include <cstddef>
@@ -15,7 +15,7 @@ struct ParserLimits {
   uint64_t max_bulk_bytes = 512ULL << 20;  // proto-max-bulk-len
   uint64_t max_multibulk = 2147483647;     // arguments per request, as in Valkey
   size_t max_inline_bytes = 64 << 10;      // for an inline command, and for any header line
-  bool authenticated = true;               // before AUTH: at most 10 arguments of 16 KiB each
+  bool authenticated = true;  // If false, a request may have at most 10 arguments of 16 KiB each.
 };
 
 enum class ParseStatus : uint8_t { kRequest, kNeedMore, kError };

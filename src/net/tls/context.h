@@ -22,15 +22,15 @@ struct KeyPair {
 struct ContextOptions {
   KeyPair server = {};  // required to accept connections
   KeyPair client = {};  // for outgoing connections; defaults to `server`
-  // Trusted CAs. If both are empty, outgoing connections trust those of the system.
+  // Trusted CAs. If both are empty, outgoing connections use the system's trust store.
   std::string ca_cert_file = {};
   std::string ca_cert_dir = {};
   bool verify_server = true;  // For tests only: false lets anyone pose as the server.
-  // This node's host name or address. If set, loading fails unless another node with the same CA
-  // certificates would accept our certificate for this host.
+  // This node's host name or address. If set, Context::Load verifies our own certificate for this
+  // host, as a peer with the same CA certificates would, and fails if a peer would reject it.
   std::string node_host = {};
 
-  // Empty strings select the defaults of OpenSSL.
+  // An empty string selects OpenSSL's default.
   std::string protocols = {};     // "TLSv1.2", "TLSv1.3", or both separated by a space
   std::string ciphers = {};       // for TLS 1.2
   std::string ciphersuites = {};  // for TLS 1.3
@@ -43,7 +43,7 @@ struct ContextOptions {
 
 struct Expiry {
   std::string certificate;  // "server", "client" or "ca"
-  // Expiry time and hexadecimal serial of the certificate that expires first in the file.
+  // Expiry time and hexadecimal serial number of the file's earliest-expiring certificate.
   int64_t unix_s = INT64_MAX;
   std::string serial = {};
 };
@@ -51,8 +51,9 @@ struct Expiry {
 // A context is immutable and thread-safe. Sessions may outlive it.
 class Context {
  public:
-  // Reads the files. Returns kConfig, with the name of the file, if one is unreadable, a key does
-  // not match its certificate, or a certificate of this process is not valid now.
+  // Loads the certificate and key files. Returns kConfig, naming the file, if a file is unreadable,
+  // a key does not match its certificate, or one of our own certificates has expired or is not yet
+  // valid.
   static Result<std::shared_ptr<const Context>> Load(const ContextOptions& options);
 
   const std::vector<Expiry>& expiries() const { return expiries_; }

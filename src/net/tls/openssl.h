@@ -7,8 +7,8 @@
 
 namespace kiwi::tls {
 
-// Flags for checking a host name. They ignore the common name, because a client can often choose
-// that for its own certificate.
+// OpenSSL flags for host name verification. The common name is ignored, because a client can often
+// choose the common name of its own certificate.
 inline constexpr unsigned kHostFlags =
     X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS;
 

@@ -19,12 +19,12 @@ constexpr size_t kRecordBytes = SSL3_RT_MAX_PLAIN_LENGTH;
 // Write encrypts about this much per send call, which also limits what a session buffers when the
 // socket is full.
 constexpr size_t kBatchBytes = 4 * kRecordBytes;
-// One Read takes at most about this much from the socket, unless its buffer is larger, so that a
-// flood of empty records cannot occupy the thread.
+// One Read takes at most about this many bytes from the socket, unless the caller's buffer is
+// larger. This keeps a flood of empty TLS records from monopolising the thread.
 constexpr size_t kReceiveBytesMax = 4 * kRecordBytes;
-// While it reads, OpenSSL answers some control messages, such as key updates. These answers wait
-// for the next Write, and count against no output limit. To bound their memory, the session fails
-// once about this many bytes of them are unsent.
+// While reading, OpenSSL generates answers to some control messages, such as key updates. These
+// answers stay buffered until the next Write, and no output limit covers them. To bound their
+// memory, the session fails once about this many bytes of answers are unsent.
 constexpr size_t kAnswerBytesMax = 4096;
 
 // A per-thread buffer that sessions borrow as unsent_ while they write, so that an idle session
@@ -84,7 +84,8 @@ Result<std::unique_ptr<Session>> Session::Accept(const Context& context, int fd,
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Session> session, Create(context.server_.get(), fd));
   SSL_set_accept_state(session->ssl_);
   SSL_set_verify(session->ssl_, VerifyMode(auth), nullptr);
-  // A session from a port that asks for no certificate must not be resumed on one that does.
+  // Scope TLS session resumption by the client authentication mode, so that a session from a port
+  // that requires no certificate cannot be resumed on a port that does.
   const auto scope = static_cast<unsigned char>(auth);
   SSL_set_session_id_context(session->ssl_, &scope, sizeof scope);
   return session;
@@ -97,7 +98,8 @@ Result<std::unique_ptr<Session>> Session::Connect(const Context& context, int fd
   SSL_set_connect_state(ssl);
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), host.c_str()) == 1) return session;
   SSL_set_hostflags(ssl, kHostFlags);
-  // OpenSSL would skip the check for an empty name, and treat a leading dot as a wildcard.
+  // Reject an empty name, for which OpenSSL would skip host name verification, and a leading dot,
+  // which it would treat as a wildcard.
   if (host.empty() || host.starts_with('.') || SSL_set1_host(ssl, host.c_str()) != 1 ||
       SSL_set_tlsext_host_name(ssl, host.c_str()) != 1) {
     ERR_clear_error();
@@ -115,7 +117,7 @@ Result<Progress> Session::Handshake() {
     if (SSL_do_handshake(ssl_) != 1) NoteFailure();
   }
   const StatusCode code = error_.empty() ? StatusCode::kNetwork : StatusCode::kInvalidArgument;
-  const bool sent = SendUnsent(0);  // After a failure, this sends the alert.
+  const bool sent = SendUnsent(0);  // If the handshake failed, this sends the TLS alert.
   if (error_.empty() && !sent && errno != EAGAIN) error_ = std::strerror(errno);
   if (error_.empty() && receive_errno_ != 0) error_ = std::strerror(receive_errno_);
   if (error_.empty() && input_ended_) error_ = "closed by the peer";
@@ -143,8 +145,8 @@ int Session::Receive(char* out, size_t size) {
   // During a handshake, send our pending messages first, because the peer waits for them before it
   // sends more.
   if (!established_ && !SendUnsent(0)) return -1;
-  // Fail if OpenSSL's answers to control messages pile up in unsent_ (see kAnswerBytesMax). Records
-  // of a blocked Write do not count: they take less than 2 * unreported_ bytes.
+  // Fail if OpenSSL's answers to control messages pile up in unsent_ (see kAnswerBytesMax). unsent_
+  // may also hold the records of a blocked Write; the 2 * unreported_ term allows for those.
   if (unsent_.size() > 2 * unreported_ + kAnswerBytesMax) {
     error_ = "the peer sends too many control messages";
     return -1;
@@ -164,7 +166,8 @@ int Session::Receive(char* out, size_t size) {
 }
 
 void Session::NoteFailure() {
-  // Ask the BIO whether more input is needed. SSL_want_read is also true after some fatal errors.
+  // Ask the BIO whether more input is needed. SSL_want_read is unreliable here, because it is also
+  // true after some fatal errors.
   BIO* const bio = SSL_get_rbio(ssl_);
   const bool needs_input = BIO_should_retry(bio) != 0;
   BIO_clear_retry_flags(bio);

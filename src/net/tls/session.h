@@ -25,7 +25,8 @@ struct ssl_st;
 
 namespace kiwi::tls {
 
-// Whether a client must present a certificate. An optional one must still be valid.
+// Whether a client must present a certificate. With kOptional, a certificate that is presented must
+// still be valid.
 enum class ClientAuth : uint8_t { kNo, kOptional, kRequired };
 
 // Selects which names to take from a certificate: none, the subject's common name, or the URIs
@@ -49,9 +50,9 @@ class Session {
   Session(const Session&) = delete;
   Session& operator=(const Session&) = delete;
 
-  // Continues the handshake as far as the socket allows, and reads no byte beyond its end. Returns
-  // kNetwork if the connection fails, and kInvalidArgument for a TLS error such as a rejected
-  // certificate. All methods below require a finished handshake.
+  // Advances the handshake as far as the socket allows, without reading past the end of the
+  // handshake. Returns kNetwork if the connection fails, and kInvalidArgument for a TLS error such
+  // as a rejected certificate. All methods below require a finished handshake.
   Result<Progress> Handshake();
 
   // Works like recv; `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which
@@ -64,8 +65,9 @@ class Session {
   // Returns true if Read would return bytes without touching the socket. Check it before polling.
   bool HasBuffered();
 
-  // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces share a record. After a short
-  // write, the next call must start with the unwritten bytes, though their address may differ.
+  // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces are combined into one TLS record.
+  // After a short write, the next call must start with the unwritten bytes, though they may have
+  // moved in memory.
   ssize_t Write(std::span<const iovec> pieces, int flags = 0);
   ssize_t Write(std::string_view bytes, int flags = 0);
   // Sends close_notify if the socket has space for it. Never blocks.
@@ -95,11 +97,11 @@ class Session {
   // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless
   // OpenSSL merely needs more input.
   void NoteFailure();
-  // Appends records to `unsent_`. Returns false after an error.
+  // Encrypts `bytes` and appends the TLS records to `unsent_`. Returns false on error.
   bool Encrypt(std::string_view bytes);
   // Encrypts a limited number of bytes, beginning `offset` bytes into the pieces.
   bool EncryptBatch(std::span<const iovec> pieces, size_t offset);
-  // Returns false, and sets errno, if bytes remain in `unsent_`.
+  // Writes `unsent_` to the socket. Returns false, and sets errno, if not all of it could be sent.
   bool SendUnsent(int flags);
 
   ssl_st* const ssl_;

@@ -18,13 +18,13 @@ namespace kiwi::tls {
 
 struct Policy {
   ClientAuth auth_clients = ClientAuth::kRequired;
-  // The part of a client's certificate that names its user.
+  // The field of a client certificate that holds the ACL user name.
   NameField user_field = NameField::kNone;
-  bool migrate = false;           // MIGRATE connects with TLS.
-  bool between_nodes = false;     // This node connects to others with TLS, and requires it of them.
+  bool migrate = false;        // MIGRATE connects with TLS.
+  bool between_nodes = false;  // Use TLS for connections to other nodes, and require it from them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
-  // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone
-  // identifies nodes.
+  // If not empty, a peer counts as a cluster node only if its certificate has one of these names.
+  // If empty, raft.secret alone identifies nodes.
   std::vector<std::string> node_names = {};
   int64_t handshake_timeout_ms = 10'000;
 };
@@ -46,8 +46,8 @@ struct Setup {
 // Thread-safe. Changes affect new connections only.
 class Store {
  public:
-  // Loads the files and activates the result. Options without a server certificate turn TLS off. On
-  // error, nothing changes.
+  // Loads the certificate files, and uses them and `policy` for new connections. TLS is turned off
+  // if `options` has no server certificate. On error, nothing changes.
   Status Configure(const ContextOptions& options, const Policy& policy) KIWI_EXCLUDES(load_mu_);
   // Loads the files again if they have changed, if the last attempt failed, or if `always` is set,
   // and logs the outcome. After a failure, the old certificates stay in use.
@@ -65,7 +65,8 @@ class Store {
 
   Mutex load_mu_;
   ContextOptions options_ KIWI_GUARDED_BY(load_mu_);
-  std::string file_stamps_ KIWI_GUARDED_BY(load_mu_);  // versions of the loaded files
+  // Fingerprint of the files when they were loaded (see FileStamps).
+  std::string file_stamps_ KIWI_GUARDED_BY(load_mu_);
   std::string logged_error_ KIWI_GUARDED_BY(load_mu_);
   std::atomic<bool> reload_failed_{false};
 

@@ -21,9 +21,9 @@ void Erase(Nodes* nodes, NodeId id) { std::erase(*nodes, id); }
 
 Status Invalid(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Applies one step to `conf`, leaving voters_outgoing unchanged. A node cannot be both voter and
-// learner, so a demoted outgoing voter waits in learners_next until the joint configuration is
-// left.
+// Applies one step to `conf`, leaving voters_outgoing unchanged. A node cannot be both a voter and
+// a learner, so an outgoing voter that is being demoted stays in learners_next until the joint
+// configuration ends.
 void ApplyStep(const ConfChangeStep& step, Membership* conf) {
   switch (step.type) {
     case ConfChangeType::kAddVoter:
@@ -54,8 +54,8 @@ bool BeginsNewLog(const Membership& current, const Member& member) {
   return known != nullptr && known->disk_id != 0 && known->disk_id != member.disk_id;
 }
 
-// Checks that a step names each member record of `change`. A member with a new log (a new disk id)
-// has lost its votes and acknowledgements, so its step must be kAddLearner.
+// Checks that every member record in `change` has a step for the same node. A member with a new log
+// (a new disk id) has lost its votes and acknowledgements, so its step must be kAddLearner.
 Status CheckRecords(const Membership& current, const ConfChange& change) {
   for (const Member& member : change.members) {
     const bool begins = BeginsNewLog(current, member);
@@ -132,8 +132,8 @@ Result<Membership> WithChange(const Membership& current, const ConfChange& chang
     return simple;
   }
   for (const Member& member : change.members) {
-    // A joint change would leave this member a voter, with an empty log, until the joint
-    // configuration is left.
+    // Refuse a joint change here: the member would remain an outgoing voter, despite its empty log,
+    // until the joint configuration ends.
     if (BeginsNewLog(current, member) && Contains(current.voters, member.id)) {
       return Invalid("a voter with a new log must become a learner in a change of its own");
     }

@@ -1,10 +1,10 @@
-// Computes the configuration that follows a membership change (dissertation chapter 4).
+// Computes the configuration that results from a membership change (Raft dissertation, chapter 4).
 //
-// A change of at most one voter takes effect at once (a simple change), because the old and new
-// majorities overlap. Any other change enters a joint configuration, in which both majorities must
-// agree, and an empty change leaves it again. A change may also update member records, such as
-// addresses, with or without changing roles. Every node computes the same result from the same
-// change.
+// A simple change, which affects at most one voter, takes effect in a single step, because the old
+// and new majorities overlap. Any other change first enters a joint configuration, in which both
+// majorities must agree; a later empty change leaves it. A change may also update member records,
+// such as addresses, with or without changing roles. Every node computes the same result from the
+// same change.
 #pragma once
 
 #include "base/status.h"
@@ -13,9 +13,10 @@
 
 namespace kiwi::raft {
 
-// Returns kInvalidArgument if the change would leave no voter, enters a joint configuration twice,
-// leaves one that was not entered, names node 0, or carries a member record that its steps do not
-// allow. The result keeps the `index` and `voters_term` of `current`; the caller updates them.
+// Returns the membership that results from applying `change` to `current`. `index` and
+// `voters_term` are copied unchanged; the caller must update them. Returns kInvalidArgument if the
+// change would remove the last voter, enters a joint configuration while already in one, leaves one
+// while not in one, names node 0, or carries a member record that does not match its steps.
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change);
 
 // Returns kInvalidArgument, with advice for the operator, if the cluster's feature level (`needed`)

@@ -53,8 +53,8 @@ Core::Core(const CoreOptions& options, const LogReader* log)
 
 Status Core::Load(const LogReader& log) {
   KIWI_ASSIGN_OR_RETURN(const InitialState state, log.GetInitialState());
-  // Fail if the last entry's term is unreadable: the log would seem older, so this node would grant
-  // any vote.
+  // Fail if the last entry's term is unreadable. Otherwise the log would look less up to date than
+  // it is, and this node would vote for any candidate.
   KIWI_RETURN_IF_ERROR(log.TermAt(log.LastIndex()).status());
   const LogIndex first = log.FirstIndex();
   const LogIndex last = log.LastIndex();
@@ -80,8 +80,8 @@ Status Core::Load(const LogReader& log) {
   conf_ = std::move(conf);
   KIWI_RETURN_IF_ERROR(ReplayConfChanges(std::max(std::min(conf_.index, applied_), first - 1) + 1));
 
-  // A truncated log needs no recovery on a sole voter, which has no peer to recover from, or on a
-  // node without a term, which has acknowledged nothing.
+  // Skip recovery of a truncated log on a sole voter, which has no peer to recover from, and on a
+  // node still in term 0, which has acknowledged nothing.
   const bool alone = votes_alone() && conf_entries_.empty();
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
@@ -92,9 +92,9 @@ Status Core::Load(const LogReader& log) {
   return Status::Ok();
 }
 
-// Loads the term and vote. After damage, the hard state may be older or newer than the log. If the
-// options admit such damage, the next Ready stores a corrected hard state; otherwise this returns
-// kCorruption.
+// Loads the term and vote. After disk damage, the hard state may be older or newer than the log. If
+// the options declare that state may have been lost, the next Ready stores a corrected hard state;
+// otherwise this returns kCorruption.
 Status Core::LoadHardState(HardState stored) {
   term_ = durable_term_ = stored.term;
   vote_ = durable_vote_ = stored.vote;
@@ -112,16 +112,17 @@ Status Core::LoadHardState(HardState stored) {
   return Status::Ok();
 }
 
-// Returns true if this node is the only voter, and has voted for itself in a later term than that
-// of the last change of voters. No other node can lead then: a node that missed the change would
-// need this node's vote. The term must be later because the leader that made the change may still
-// hold a lease in its own term.
+// Returns true if this node is the only voter, and has voted for itself in a term after the one in
+// which the voters last changed. In that case no other node can be leader: even a node that missed
+// the change would need this node's vote. A vote in the same term is not enough, because the leader
+// that made the change may still hold a lease.
 bool Core::LedAloneBefore() const {
   return votes_alone() && vote_ == id() && conf_.voters_term < term_;
 }
 
-// Applies to conf_ the membership changes up to the applied index, which the stored membership may
-// lack. Later changes are only noted in conf_entries_; the host will apply them.
+// Brings conf_ up to date with the membership changes up to the applied index, because the stored
+// membership may be older. Later changes are only recorded in conf_entries_; the host will apply
+// them.
 Status Core::ReplayConfChanges(LogIndex from) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<Entry> entries, log_.ConfChanges(from));
   for (const Entry& e : entries) {
@@ -182,7 +183,8 @@ void Core::BecomeLeader() {
   own_from_ = log_.LastIndex() + 1;
   AppendOwn(EntryType::kNormal, options_.term_entry());
   AckOwnLog();
-  round_wanted_ = true;  // Send heartbeats at once, because the responses grant the lease.
+  // Send heartbeats at once, because the lease starts only when a quorum has responded.
+  round_wanted_ = true;
 }
 
 void Core::DrawElectionTimeout() {
@@ -213,8 +215,8 @@ void Core::Tick(uint64_t count) {
     TickLeader();
     return;
   }
-  // The only voter skips the election timeout: it campaigns as soon as a previous leader's lease
-  // must have ended.
+  // A sole voter skips the election timeout: it campaigns as soon as any previous leader's lease is
+  // sure to have expired.
   if (votes_alone() && role_ == Role::kFollower && !LeaderMayHoldLease()) {
     return Hup(ElectionKind::kVote);
   }
@@ -227,7 +229,7 @@ void Core::Tick(uint64_t count) {
   }
 }
 
-// Advances the timers by missed ticks.
+// Advances the timers by the ticks that were missed while the host was paused.
 void Core::PassTimers(int ticks) {
   election_elapsed_ += std::min(ticks, HeartbeatInterval() - 1);
   if (role_ != Role::kLeader) return;
@@ -252,8 +254,8 @@ void Core::TickLeader() {
   }
 }
 
-// Returns the ticks between heartbeats. Their cost grows with the cluster, so the leader of a large
-// one sends them less often. Two intervals always fit in the shortest election timeout.
+// Returns the number of ticks between heartbeats. Heartbeats cost more in a large cluster, so they
+// are sent less often there. Two intervals always fit in the shortest election timeout.
 int Core::HeartbeatInterval() const {
   // The max() avoids an underflow on a follower, whose progress_ is empty.
   const size_t times = 1 + (std::max<size_t>(progress_.size(), 1) - 1) / kMembersPerHeartbeat;
@@ -271,8 +273,8 @@ bool Core::QuorumRecentlyActive() {
   return active;
 }
 
-// Queues a message. One that depends on this node's term, vote or log is delayed until that state
-// is durable.
+// Queues a message. If the message depends on this node's term, vote or log, it is held back until
+// that state is durable.
 void Core::Send(Message message) {
   message.from = id();
   if (message.term == 0) message.term = term_;
@@ -285,7 +287,7 @@ void Core::Send(Message message) {
       wait = !KIWI_MUTANT(kVoteBeforePersist);
       break;
     case MessageType::kHeartbeatResponse:
-      // The leader's lease relies on this response, so the term must survive a crash.
+      // The leader's lease relies on this response, so hold it back until the term is durable.
       wait = term_ != durable_term_ && !KIWI_MUTANT(kHeartbeatBeforePersist);
       break;
     case MessageType::kPreVoteResponse:

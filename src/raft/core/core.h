@@ -42,10 +42,10 @@
 
 namespace kiwi::raft {
 
-// The longest real time for which a follower promises its leader to stay out of elections
-// (read_index.cc). A restarted node waits this long to honour a forgotten promise, so this is not
-// an option, and later builds must not lower it. Equals the default election timeout minus the
-// default drift.
+// Upper limit, in real time, on a follower's promise to its leader to stay out of elections
+// (read_index.cc). A restarted node has forgotten its promise, so it waits this long to be safe.
+// For that reason the value is not configurable, and later builds must not lower it. It equals the
+// default election timeout minus the default clock drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
 
 // All nodes of a cluster must agree on check_quorum. The other options may differ.
@@ -54,8 +54,8 @@ struct CoreOptions {
   int64_t tick_ms = 50;
   // Maximum deviation of this node's clock rate from real time.
   int clock_drift_percent = 0;
-  // Each election timeout is drawn from [election_ticks, election_ticks_end()). It is shorter after
-  // the connection to the leader has broken.
+  // Each election timeout is chosen at random from [election_ticks, election_ticks_end()). Shorter
+  // timeouts are used after the connection to the leader has broken.
   int election_ticks = 10;
   int election_ticks_max = 0;  // 0 means twice election_ticks.
   // Heartbeat interval for up to eight nodes. Larger clusters use longer intervals, up to half of
@@ -67,25 +67,26 @@ struct CoreOptions {
   size_t max_inflight_messages = 256;             // per follower in replicate state
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
   uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
-  uint64_t max_committed_bytes = 16ULL << 20;     // committed bytes in one Ready
+  uint64_t max_committed_bytes = 16ULL << 20;     // limit on committed bytes in one Ready
   // Limits on the durable entries that are cached in memory for the applier and for slightly
   // lagging followers.
   uint64_t max_tail_bytes = 1 << 20;
   size_t max_tail_entries = 1024;
   LogIndex applied = 0;  // the state machine's applied index at start
-  // True if the log may have lost acknowledged entries at its end, while the term and vote are
-  // intact. The node then neither votes nor campaigns until it has received the entries from a
-  // leader. Ignored if the stored membership names this node as the only voter; if that membership
-  // may be outdated, set vote_maybe_lost instead.
+  // True if the log may have lost acknowledged entries at its end, although the term and vote are
+  // intact. The node then neither votes nor campaigns until it has received those entries from a
+  // leader again. Ignored if the stored membership names this node as the only voter; if that
+  // membership may be outdated, set vote_maybe_lost instead.
   bool log_maybe_truncated = false;
-  // True if any stored state may be lost or outdated: term, vote, membership, entries and snapshot.
-  // The remaining log must be a prefix, possibly empty, of a log that the node once had. Implies
-  // log_maybe_truncated, but applies even to a sole voter. The node also acknowledges nothing until
-  // a leader has proved that no later term has a leader.
+  // True if any stored state may be lost or outdated: term, vote, membership, entries or snapshot.
+  // The remaining log must be a prefix, possibly empty, of a log that the node once had. This has
+  // all the effects of log_maybe_truncated, even on a sole voter. In addition, the node
+  // acknowledges nothing until a leader has proved that there is no leader with a higher term.
   bool vote_maybe_lost = false;
   uint64_t random_seed = 1;
-  // Returns the payload of the entry with which this node begins a term as leader, or null. That
-  // entry precedes all proposals and reads of the term. Must not block or call the core.
+  // Returns the payload, possibly null, of the first entry that this node appends on becoming
+  // leader. That entry precedes all proposals and reads of the term. Must not block or call the
+  // core.
   std::function<Payload()> term_entry = [] { return Payload(); };
 
   int election_ticks_end() const {
@@ -102,70 +103,77 @@ enum class StateTrust : uint8_t {
 
 class Core {
  public:
-  // `log` must outlive the core. Initial members start with the same stored Membership, or with no
-  // roles and an empty log. A node without roles votes, but never campaigns, and needs a snapshot
-  // first. Returns kCorruption if the stored state is inconsistent, kConfig for invalid options, or
-  // the log's read error. A node that lost its log must return as a learner with a new disk id,
-  // because the leader relies on the old log's acknowledgements.
+  // `log` must outlive the core. Initial members must either start with the same stored Membership,
+  // or have no roles and an empty log. A node without a role (neither voter nor learner) grants
+  // votes but never campaigns, and needs a snapshot before it can accept entries. A node that has
+  // lost its log must rejoin as a learner with a new disk id, because the leader still counts the
+  // old log's acknowledgements.
+  //
+  // Returns kCorruption if the stored state is inconsistent, kConfig for invalid options, or the
+  // error from reading the log.
   static Result<std::unique_ptr<Core>> Create(const CoreOptions& options, const LogReader* log);
 
-  // Call once per tick of the host's monotonic clock. After a pause, pass the missed ticks before
-  // any other call, because leases are measured in ticks.
+  // Call once per tick of the host's monotonic clock. If the host was paused, report the missed
+  // ticks before making any other call, because leases are measured in ticks.
   //
-  // `count` > 1 means that the host was paused. Leases count the whole pause. Election and quorum
-  // timeouts count at most one heartbeat interval of it, because messages may still be unread.
+  // `count` > 1 reports such a pause. The whole pause counts against leases. At most one heartbeat
+  // interval of it counts against the election and quorum timeouts, because messages from peers may
+  // still be waiting to be read.
   void Tick(uint64_t count = 1);
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
   // node elects itself as soon as its vote is durable. Returns kFailedPrecondition if this node is
   // not a voter, or is recovering lost entries. Returns kBusy if a committed membership change is
-  // not applied yet, or if the current leader may hold a lease. No lease stands in the way in a
-  // cluster that has always had one voter.
+  // not applied yet, or if the current leader may hold a lease (never the case in a cluster that
+  // has always had one voter).
   Status Campaign();
   // Appends an entry. Returns kNotLeader unless this node leads, and also during a leadership
   // transfer. Returns kBusy, and appends nothing, if too many bytes are uncommitted.
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
-  // Appends a membership change. Errors: kNotLeader; kBusy: this term has committed nothing yet, or
-  // another change is pending; kInvalidArgument: the change is invalid, for example because no
-  // voter would remain.
+  // Appends a membership change. Returns kNotLeader unless this node is the leader. Returns kBusy
+  // if no entry of this term is committed yet, or if another change is pending. Returns
+  // kInvalidArgument if the change is invalid, for example because no voter would remain.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change);
-  // Call for each kConfChange entry of a Ready, in order, before OnApplied of its index. Returns
-  // the resulting configuration, which the host persists with the next batch. A change that is
-  // already included (replayed after a restart, or covered by a snapshot) has no effect.
+  // Call for each kConfChange entry of a Ready, in order, before calling OnApplied for that entry.
+  // Returns the resulting configuration, which the host must persist with the next batch. Has no
+  // effect if the configuration already includes the change (it is replayed after a restart, or
+  // covered by a snapshot).
   Result<Membership> ApplyConfChange(const ConfChange& change);
-  // Handles a peer's message. Ignores it and returns kInvalidArgument if it is malformed or
-  // contradicts known facts.
+  // Handles a peer's message. If the message is malformed or contradicts this node's state, ignores
+  // it and returns kInvalidArgument.
   Status Step(Message message);
   // Starts a linearizable read and returns its token. A later Ready lists the token in read_states
   // or read_tokens_dropped. Returns kNotLeader if no leader is known.
   Result<uint64_t> ReadIndex();
   // True if a linearizable read may be served at committed() without asking other nodes: this node
-  // leads, has committed an entry of its term, and holds a lease (which is always true with one
-  // voter).
+  // is the leader, has committed an entry of its term, and holds a lease. A sole voter always holds
+  // a lease.
   bool LeaseReadAllowed() const;
   // While enabled, a leader with a lease answers followers' reads without asking a quorum.
   void SetLeaseReads(bool on) { lease_reads_ = on; }
-  // Returns the tick (counted from Create) until which LeaseReadAllowed stays true without further
-  // messages: 0 if it is false now, kNoLimit while this node is the only voter.
+  // Returns the tick (counted from Create) at which LeaseReadAllowed becomes false unless further
+  // messages arrive. Returns 0 if it is already false, and kNoLimit while this node is the only
+  // voter.
   uint64_t LeaseEndTick() const;
-  // Lets the only voter serve reads although it cannot store a vote or an entry: commits its
-  // durable entries up to the next membership change, and grants it a lease. Call it again after
-  // that change is applied. It does nothing while another node may lead.
+  // Lets a sole voter serve reads even though it cannot write a vote or an entry to disk. Commits
+  // the durable entries up to the next membership change, and grants this node a lease. Call again
+  // after that change is applied. Does nothing while another node could be the leader.
   void CommitAlone();
   Status TransferLeadership(NodeId target);
-  // Reports that the connection to `id` broke, or that a message to it was dropped. The leader
-  // returns to probing. A follower of `id` campaigns as soon as the leader's lease must have ended
-  // and a short random time has passed, unless it hears from a leader first.
+  // Reports that the connection to `id` broke, or that a message to it was dropped. If this node is
+  // the leader, it goes back to probing `id`. If `id` is the leader, this node campaigns a short
+  // random time after the leader's lease must have expired, unless it hears from a leader first.
   void ReportUnreachable(NodeId id);
-  // Reports the result of a kSnapshot message: true once `id` has the state, false if the transfer
-  // was given up. Report every snapshot; until then the leader sends only heartbeats to `id`.
+  // Reports the result of a kSnapshot message: `success` is true once `id` has the snapshot, and
+  // false if the transfer was abandoned. The host must report every snapshot, because until it
+  // does, the leader sends only heartbeats to `id`.
   void ReportSnapshot(NodeId id, bool success);
   // Sets whether the state machine is trusted. A distrusted leader keeps leading until the host
   // transfers leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
-  // Permanently makes this node a follower without a leader. It ignores all messages and commits
-  // nothing more, but still hands out committed entries.
+  // Permanently makes this node a follower without a leader. The node ignores all messages and
+  // commits nothing more, but its Readys still deliver the entries that are already committed.
   void Retire();
   // Commits the whole durable log after Retire. Safe only once a disaster recovery has ended this
   // node's Membership::generation, so that no leader can replace those entries.
@@ -179,8 +187,8 @@ class Core {
   void OnPersisted(uint64_t ready_number);
   // Reports that the state machine has applied everything up to `index`.
   void OnApplied(LogIndex index);
-  // Reports that entries which the log refused with kBusy are readable, at least during this call
-  // and the next Ready.
+  // Reports that the entries for which LogReader::Entries returned kBusy can now be read. They must
+  // stay readable at least during this call and the next Ready.
   void OnEntriesFetched();
 
   NodeId id() const { return options_.id; }
@@ -201,10 +209,11 @@ class Core {
   bool vote_maybe_lost() const { return recovery_ && recovery_->vote_lost; }
   // True while this node has committed entries that its leader lacks (divergence.cc).
   bool diverged() const { return diverged_; }
-  // Returns the index that a new snapshot must cover for some follower, or 0 if none needs one.
+  // Returns the log index that a new snapshot must cover because a follower is waiting for it, or 0
+  // if no follower needs a new snapshot.
   LogIndex SnapshotWanted() const;
-  // The first error while reading the log, or ok. After an error, no more entries are handed out to
-  // be applied. The host stops the node, or calls ReadAgain once the log may be readable.
+  // The first error from reading the log, or ok. After an error, Readys deliver no more committed
+  // entries. The host must either stop the node, or call ReadAgain once the log may be readable.
   const Status& error() const { return error_; }
   void ReadAgain();
 
@@ -255,10 +264,11 @@ class Core {
 
   struct Recovery {
     bool vote_lost = false;
-    // False after a loss of the term and vote, until a leader has answered the recovery request.
+    // False if the term and vote may have been lost, until a leader has answered the recovery
+    // request.
     bool term_known = true;
     uint64_t nonce = 0;  // Distinguishes this recovery's responses from earlier ones.
-    // The term of the leader to which the fields below refer.
+    // The leader term in which `matched` and `target` were recorded.
     Term term = 0;
     LogIndex matched = 0;            // This log matches the leader's up to here.
     std::optional<LogIndex> target;  // The leader's last index when it responded.
@@ -356,8 +366,8 @@ class Core {
   void SetConf(Membership conf);
   void RebuildProgress();
   void AfterConfChange();
-  // Appends the empty change that leaves an auto_leave joint configuration, as soon as the leader
-  // may append one.
+  // If the cluster is in a joint configuration with auto_leave, appends the empty change that ends
+  // it, as soon as the leader is allowed to append a change.
   void MaybeAppendOwnChange();
   void MaybeConfirmVoters();
   bool MayAppendChange() const;
@@ -399,19 +409,19 @@ class Core {
   const CoreOptions options_;
   Random random_;
   RaftLog log_;
-  Status error_;           // first error while reading the log, since ReadAgain
+  Status error_;           // first log read error since the last ReadAgain
   bool fetching_ = false;  // Applying is paused until OnEntriesFetched.
 
   Term term_ = 0;
   NodeId vote_ = kNoNode;
   LogIndex commit_ = 0;
-  LogIndex handed_out_ = 0;  // last index handed out for applying
+  LogIndex handed_out_ = 0;  // last index given to the host for applying
   LogIndex applied_ = 0;
   Role role_ = Role::kFollower;
   NodeId leader_ = kNoNode;
 
   Membership conf_;
-  Ring<LogIndex> conf_entries_;  // unapplied membership changes in the log
+  Ring<LogIndex> conf_entries_;  // indexes of the membership changes not yet applied
 
   // Time, in ticks.
   uint64_t now_ = 0;
@@ -438,26 +448,28 @@ class Core {
   std::vector<Progress> progress_;  // ascending by id, this node included
   bool appends_wanted_ = false;     // a follower may have entries to receive
   bool committed_in_term_ = false;
-  // The value of conf_.index when CommitAlone last committed the whole durable log, or kNoLimit.
+  // The value of conf_.index when CommitAlone last committed the whole durable log, or kNoLimit if
+  // it has not.
   LogIndex committed_alone_ = kNoLimit;
   LogIndex own_from_ = 0;           // first entry of this term, if leader
   uint64_t uncommitted_bytes_ = 0;  // payload of this term's uncommitted entries
   NodeId transferee_ = kNoNode;
   int transfer_elapsed_ = 0;
-  bool lease_void_ = false;  // No lease reads: this leader has sent kTimeoutNow in this term.
+  // Disables lease reads once this leader has sent kTimeoutNow in this term.
+  bool lease_void_ = false;
 
   // Read state.
   uint64_t next_token_;
-  std::vector<PendingRead> early_reads_;  // waiting for the first commit of the term
+  std::vector<PendingRead> early_reads_;  // reads waiting for the term's first commit
   Ring<PendingRead> reads_;               // ascending by round
   std::vector<ForwardedRead> forwarded_reads_;
   uint64_t round_ = 0;
   bool round_wanted_ = false;
   bool lease_reads_ = false;
   Ring<SentRound> sent_rounds_;  // the first heartbeat round of each recent tick
-  uint64_t lease_end_ = 0;       // a tick, or 0 without a lease
+  uint64_t lease_end_ = 0;       // tick at which the lease expires; 0 without a lease
 
-  // The next Ready, and Readys that are not durable yet.
+  // Contents of the next Ready, and bookkeeping for Readys that are not durable yet.
   uint64_t ready_number_ = 0;
   bool ready_taken_ = false;
   std::vector<Message> messages_;

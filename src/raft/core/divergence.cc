@@ -37,8 +37,8 @@ void Core::AttachCommitted(Message* m) const {
   m->log_term = log_.TermAt(commit_).value_or(0);
 }
 
-// Acknowledges this node's committed entries. The leader ignores the response if it lacks the last
-// of them.
+// Acknowledges this node's committed entries. The leader ignores the acknowledgement if its own log
+// lacks the last of those entries.
 void Core::AckCommitted(NodeId leader) {
   Message response;
   response.type = MessageType::kAppendResponse;
@@ -63,8 +63,8 @@ bool Core::LacksEntry(LogIndex index, Term term) const {
   return (index >= own_from_ ? term_ : log_.TermAt(index).value_or(term)) != term;
 }
 
-// Stops the replication to a follower whose last committed entry is (index, term), and tells it
-// why.
+// Marks a follower as diverged, stops replicating to it, and sends it kDiverged. (index, term) is
+// the follower's last committed entry.
 void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   pr.snapshot_from = 0;
   pr.diverged = true;
@@ -78,8 +78,8 @@ void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   Send(std::move(m));
 }
 
-// Recomputes pr.diverged from a heartbeat response, so that a wrong value caused by a delayed
-// message does not last. Also notes whether the follower needs a snapshot.
+// Recomputes pr.diverged from each heartbeat response, which corrects the flag if a delayed message
+// has set it wrongly. Also records whether the follower needs a snapshot.
 void Core::CheckDivergence(Progress& pr, const Message& response) {
   pr.diverged = false;
   const bool reported = response.reject && !log_.Matches(response.index, response.log_term);

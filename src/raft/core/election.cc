@@ -34,7 +34,8 @@ bool Core::Promotable() const {
   return IsVoter(conf_, id()) && !log_.snapshot_pending() && !recovery_;
 }
 
-// True while a leader's lease may rely on this node not voting (6.4.1).
+// True while this node must not vote, because a leader's lease may depend on that (dissertation
+// 6.4.1).
 bool Core::LeaderMayHoldLease() const {
   if (!options_.check_quorum || KIWI_MUTANT(kLeaseVoteGranted)) return false;
   return role_ == Role::kLeader || now_ < promise_end_;
@@ -45,7 +46,8 @@ bool Core::LeaderMayHoldLease() const {
 // the normal timeout. Each failed election doubles the timeout until it is back to normal.
 void Core::HurryElection() {
   const bool hurried = timeout_base_ < options_.election_ticks;
-  // Without pre-vote and check-quorum, a node that lost only its own link would disrupt the others.
+  // Hurrying is safe only with pre-vote and check-quorum. Without them, a node that has merely lost
+  // its own link to the leader would disrupt a healthy cluster.
   if (hurried || !options_.pre_vote || !options_.check_quorum) return;
   if (KIWI_MUTANT(kLostLinkEndsPromise)) promise_end_ = now_;
   timeout_base_ = std::max(1, options_.election_ticks / kHurriedShare);
@@ -137,7 +139,7 @@ void Core::HandleVote(const Message& m) {
              (pre && vote_ == m.from && leader_ == kNoNode);
   if (KIWI_MUTANT(kVoteTwice) && role_ != Role::kLeader) may = true;
   // A recovering node may have lost entries, so comparing logs proves nothing. It votes only for a
-  // candidate that is in every quorum, and so has all committed entries.
+  // candidate that belongs to every quorum, because such a candidate has all committed entries.
   const bool grant = may && (recovery_ ? m.in_every_quorum : log_.IsUpToDate(m.index, m.log_term));
   if (!grant && term_ == 0) return;  // This node has lost its term, so cannot respond.
   Message response;
@@ -156,10 +158,10 @@ void Core::HandleVote(const Message& m) {
   }
 }
 
-// Adds the commit index and its term to a vote request or rejection, so that members learn of a
-// committed removal even without a leader. Otherwise elections could deadlock: the members still
-// need the removed node's vote, but that node refuses it if its log is longer, and never campaigns
-// itself.
+// Adds the commit index and its term to a vote request or rejection, so that members learn that a
+// node's removal is committed even when there is no leader. Otherwise elections could deadlock: the
+// other members would still need the removed node's vote, which it refuses if its log is longer,
+// and the removed node never campaigns itself.
 void Core::AttachCommitIndex(Message* m) const {
   m->commit = commit_;
   m->context = log_.TermAt(commit_).value_or(0);
@@ -218,8 +220,8 @@ Status Core::StartTransfer(NodeId target) {
   return Status::Ok();
 }
 
-// The target's election ignores leases, and this message may be delayed for any length of time. So
-// this leader serves no more lease reads in this term.
+// Tells `target` to start an election now. That election ignores leases, and this message may be
+// delayed indefinitely, so this leader must stop serving lease reads for the rest of its term.
 void Core::SendTimeoutNow(NodeId target) {
   lease_void_ = true;
   Message m;

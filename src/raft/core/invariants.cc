@@ -63,8 +63,8 @@ void NodeInvariants::Check(const Core& core) {
   }
 }
 
-// Checks QuorumValue by plain counting: a majority of each half of the configuration holds the
-// result, and no such majority holds the next index.
+// Cross-checks QuorumValue by counting: in each half of the configuration a majority must have
+// reached the returned index, and there must be no such quorum for the index after it.
 void NodeInvariants::CheckQuorumArithmetic(const Core& core) {
   const auto match = [&core](NodeId node) -> LogIndex {
     for (const Progress& pr : core.progress_) {

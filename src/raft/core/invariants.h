@@ -10,8 +10,8 @@ class NodeInvariants {
  public:
   // Aborts with the invariant's name. If a handler is set, calls it instead (it may throw).
   static void Check(const Core& core);
-  // Returns true while the node neither votes nor campaigns, because a leader's lease may rely on
-  // that.
+  // Returns true while the node has promised to neither vote nor campaign. A leader's lease may
+  // rely on that promise.
   static bool KeepsPromise(const Core& node);
   using Handler = void (*)(const char* violated);
   static void SetHandler(Handler handler);

@@ -21,8 +21,9 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
   if (!KIWI_MUTANT(kTwoConfChanges)) {
-    // Until this term commits an entry, a change of an earlier term may still be committed or lost
-    // (the single-server change bug found in 2015).
+    // Refuse changes until an entry of this term is committed. Before that, a change from an
+    // earlier term could still be either committed or lost (the single-server change bug found in
+    // 2015).
     if (!committed_in_term_) {
       return Status(StatusCode::kBusy, "the leader has committed nothing in its term yet");
     }
@@ -36,8 +37,8 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
 }
 
 Result<Membership> Core::ApplyConfChange(const ConfChange& change) {
-  // No change is pending if a snapshot that includes it was installed while the host was applying
-  // it.
+  // There may be no pending change: a snapshot that includes this change may have been installed
+  // while the host was applying the entry.
   if (conf_entries_.empty() || conf_entries_.front() > handed_out_) return conf_;
   const LogIndex index = conf_entries_.front();
   conf_entries_.pop_front();
@@ -60,7 +61,8 @@ Result<Membership> Core::MembershipAfter(const ConfChange& change, LogIndex inde
 }
 
 void Core::SetConf(Membership conf) {
-  // If a member has a new log, acknowledgements of its old log no longer count.
+  // Discard the progress of members that have a new log (a new disk id), because their old
+  // acknowledgements no longer count.
   std::erase_if(progress_, [&](const Progress& pr) {
     const Member* const before = conf_.Find(pr.id);
     const Member* const after = conf.Find(pr.id);
@@ -131,8 +133,8 @@ void Core::MaybeAppendOwnChange() {
 }
 
 // In a cluster of two voters, appends a no-op membership change after the voters have changed. A
-// node's membership is at most one change out of date, so once the no-op is applied, no node still
-// uses the previous voters. InEveryQuorum needs this guarantee.
+// node's membership is at most one change out of date, so once the no-op is applied, no node can
+// still be using the previous set of voters. InEveryQuorum needs this guarantee.
 void Core::MaybeConfirmVoters() {
   if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));

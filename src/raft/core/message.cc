@@ -24,7 +24,7 @@ constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {{1, &Message::r
                                                                  {16, &Message::vote_lost},
                                                                  {32, &Message::wants_snapshot}};
 
-// Term, index, type and length take at least one byte each.
+// Minimum size of an encoded entry: its term, index, type and length take at least one byte each.
 constexpr size_t kEntryBytesMin = 4;
 
 Status Corrupt(const char* what) {

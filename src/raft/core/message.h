@@ -52,7 +52,8 @@ struct Message {
   // Depends on the type: a read token, a heartbeat round, the target of kTransferLeader, or a
   // recovery's nonce. In vote requests, and in rejected votes and appends: the term at `commit`.
   uint64_t context = 0;
-  // kHeartbeatResponse: real time during which the follower will not help elect another leader.
+  // kHeartbeatResponse: how long, in real time, the follower promises not to help elect another
+  // leader.
   uint64_t promise_ms = 0;
   // kVote: part of a leadership transfer, so the old leader's lease does not block the vote.
   // kAppendResponse: the follower requests a snapshot to replace its state (state_trust.cc).
@@ -97,8 +98,8 @@ struct ConfChange {
   bool operator==(const ConfChange&) const = default;
 };
 
-// Encode and decode the payload of a kConfChange entry (docs/formats.md). Decoding has the errors
-// of DecodeMessage.
+// Encode and decode the payload of a kConfChange entry (docs/formats.md). Decoding returns
+// kSerialization for an unknown format version, and kCorruption for any other defect.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
 

@@ -58,12 +58,12 @@ struct Progress {
 
   // Records that the follower has the log up to `index`. Returns true if `match` grew.
   bool OnAck(LogIndex index);
-  // Forgets the acknowledgements of a follower that may have lost entries, and probes from `end`,
-  // its new last index.
+  // Handles a follower that may have lost entries: forgets its acknowledgements, and starts probing
+  // at `end`, the last index that it still has.
   void OnLost(LogIndex end);
-  // Moves `next` back after the follower has rejected the append that followed index `rejected`.
-  // `hint` is the index at which it suggests probing. Returns false, and does nothing, if the
-  // rejection is outdated.
+  // Moves `next` back after the follower has rejected an append. `rejected` is the index that
+  // preceded that append's entries, and `hint` is the index at which the follower suggests probing.
+  // Returns false, and does nothing, if the rejection is outdated.
   bool OnReject(LogIndex rejected, LogIndex hint);
   // Records an append with entries up to `last`. For an empty append, last == next - 1.
   void OnSend(LogIndex last, uint64_t bytes);
@@ -76,9 +76,10 @@ struct Progress {
   bool probe_sent = false;        // kProbe: an append is unanswered
   LogIndex pending_snapshot = 0;  // kSnapshot: index of the snapshot being sent
   LogIndex sent_commit = 0;       // the commit index of the last append sent
-  // The follower needs a snapshot that covers this index. 0: entries are enough.
+  // If not 0, the follower needs a snapshot that covers at least this index.
   LogIndex snapshot_from = 0;
-  bool diverged = false;  // Has committed entries that the leader lacks, so it gets no appends.
+  // The follower has committed entries that the leader lacks, so it gets no appends.
+  bool diverged = false;
   // The nonce of the follower's latest recovery request, and the index of the empty entry that the
   // leader appended for it (Core::PassBarrier). 0: none.
   uint64_t recovery_nonce = 0;
@@ -86,8 +87,9 @@ struct Progress {
   bool recently_active = false;  // answered since the last quorum check
   bool active_before = false;    // answered between the last two quorum checks
   bool learner = false;
-  uint64_t acked_round = 0;  // latest heartbeat round that it answered
-  uint64_t promise_end = 0;  // Leader's tick until which the follower stays out of elections.
+  uint64_t acked_round = 0;  // latest heartbeat round that the follower has answered
+  // The follower has promised to stay out of elections until this tick of the leader's clock.
+  uint64_t promise_end = 0;
   Inflights inflights;
 };
 

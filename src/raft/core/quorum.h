@@ -14,9 +14,9 @@ enum class Vote : uint8_t { kMissing, kGranted, kRejected };
 
 inline size_t Majority(size_t voters) { return voters / 2 + 1; }
 
-// Returns the largest value that a majority of the voters has reached (a match index, a heartbeat
-// round). Without voters this is the largest possible value, so that an absent half of a joint
-// configuration never blocks the other.
+// Returns the largest value, such as a match index or a heartbeat round, that a majority of
+// `voters` has reached. If `voters` is empty, returns the maximum value, so that the unused half of
+// a non-joint configuration imposes no limit.
 uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(NodeId)> value);
 VoteResult MajorityVote(std::span<const NodeId> voters, FunctionRef<Vote(NodeId)> vote);
 

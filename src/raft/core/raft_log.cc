@@ -90,8 +90,8 @@ void RaftLog::Restore(const SnapshotMeta& meta) {
   offset_ = meta.index + 1;
   last_term_ = meta.term;
   next_persist_ = offset_;
-  // Advance persisted_ now: batches are written in order, so no later entry becomes durable before
-  // the snapshot.
+  // It is safe to advance persisted_ before the snapshot is durable: batches are written in order,
+  // so no later entry can become durable first.
   persisted_ = meta.index;
   for (size_t i = 0; i < batches_.size(); ++i) {
     batches_[i].last = std::min(batches_[i].last, meta.index);

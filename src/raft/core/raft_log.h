@@ -28,7 +28,7 @@ namespace kiwi::raft {
 class RaftLog {
  public:
   // `storage` must outlive the log. The in-memory tail begins after the last stored entry. The two
-  // limits bound the durable entries that the tail keeps.
+  // limits bound how many already durable entries stay cached in the tail.
   RaftLog(const LogReader* storage, uint64_t max_tail_bytes, size_t max_tail_entries);
 
   LogIndex FirstIndex() const;
@@ -47,7 +47,7 @@ class RaftLog {
   void Append(Entry entry);
   // Removes all entries from `index` on.
   void TruncateFrom(LogIndex index);
-  // Replaces the log by this snapshot, without entries after it.
+  // Discards the whole log and replaces it with this snapshot.
   void Restore(const SnapshotMeta& meta);
 
   // Appends entries of [lo, hi) to *out: at least one, then as many as fit in max_bytes.
@@ -56,15 +56,16 @@ class RaftLog {
   uint64_t BytesInTail(LogIndex index) const;
 
   bool HasUnpersisted() const { return next_persist_ <= LastIndex() || snapshot_to_persist_; }
-  // Assigns everything that is not yet in a batch to the batch `number`.
+  // Returns the entries and snapshot that have not been handed out for writing yet, and records
+  // them as batch `number`.
   void TakeUnpersisted(uint64_t number, std::vector<Entry>* entries,
                        std::optional<SnapshotMeta>* snapshot);
   void OnPersisted(uint64_t number);
   // Index up to which everything is durable.
   LogIndex persisted() const { return persisted_; }
   Result<SnapshotMeta> Snapshot() const { return storage_->GetSnapshot(); }
-  // Returns the membership changes from index `from` on. Covers only the entries that were durable
-  // at start.
+  // Returns the membership changes at or after index `from`. Considers only the entries that were
+  // already durable at startup.
   Result<std::vector<Entry>> ConfChanges(LogIndex from) const {
     return storage_->ConfChanges(from);
   }
@@ -86,9 +87,10 @@ class RaftLog {
   LogIndex offset_;  // the index of tail_[0]
   uint64_t tail_bytes_ = 0;
   Term last_term_ = 0;
-  LogIndex next_persist_;  // first entry that is in no batch yet
+  LogIndex next_persist_;  // first entry not yet handed out for writing
   LogIndex persisted_;
-  Ring<Batch> batches_;  // not confirmed yet
+  // Batches handed out for writing; OnPersisted has not been called for them yet.
+  Ring<Batch> batches_;
   std::optional<SnapshotMeta> pending_snapshot_;
   bool snapshot_to_persist_ = false;
 };

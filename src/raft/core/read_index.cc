@@ -116,8 +116,8 @@ void Core::OnRoundAnswered() {
   });
 }
 
-// Keeps this node out of elections for one election timeout. Returns the milliseconds on which the
-// leader may rely.
+// Promises the leader that this node will stay out of elections for one election timeout. Returns
+// the real time, in milliseconds, for which the leader may rely on that promise.
 uint64_t Core::Promise() {
   const auto ticks = static_cast<uint64_t>(options_.election_ticks);
   promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // +1: the next tick may be imminent.
@@ -134,8 +134,8 @@ void Core::KeepForgottenPromise() {
 void Core::NotePromise(Progress& pr, const Message& response) {
   size_t rounds = sent_rounds_.size();
   while (rounds > 0 && sent_rounds_[rounds - 1].round > response.context) --rounds;
-  // Ignore the promise if the round's send time is forgotten: the round is too old, or precedes a
-  // membership change.
+  // Ignore the follower's promise if this leader no longer knows when it sent the round, because
+  // the round is too old or was sent before a membership change.
   if (rounds == 0) return;
   const uint64_t sent = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_[rounds - 1].tick;
   uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
@@ -144,8 +144,8 @@ void Core::NotePromise(Progress& pr, const Message& response) {
   pr.promise_end = std::max(pr.promise_end, sent + ticks);
 }
 
-// Returns a number of ticks that lasts at most `promise_ms` of real time, even if this node's clock
-// is slow.
+// Converts `promise_ms` to ticks, rounding down so that they last no longer in real time even if
+// this node's clock is slow.
 uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
   const int drift = KIWI_MUTANT(kLeaseIgnoresSkew) ? 0 : options_.clock_drift_percent;
   return promise_ms * static_cast<uint64_t>(100 - drift) /
@@ -176,7 +176,7 @@ uint64_t Core::LeaseEndTick() const {
 
 bool Core::LeaseReadAllowed() const { return now_ < LeaseEndTick(); }
 
-// Fails all pending reads, because the leadership that they relied on has changed.
+// Fails all pending reads, because the leader or term on which they relied has changed.
 void Core::DropReads() {
   for (; !reads_.empty(); reads_.pop_front()) {
     if (reads_.front().from == id()) dropped_tokens_.push_back(reads_.front().token);
@@ -204,7 +204,7 @@ void Core::ExpireForwardedReads() {
 
 void Core::HandleReadIndex(const Message& m) {
   if (reads_.size() + early_reads_.size() >= kMaxPendingReads) return;
-  // Ignore a diverged follower, which may not know yet that it has diverged.
+  // Ignore read requests from a diverged follower. It may not know yet that it has diverged.
   if (LacksEntry(m.index, m.log_term)) return;
   const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
   if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read);
@@ -216,8 +216,8 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
-  // A diverged node's data differ from the leader's, so its reads must wait until it has committed
-  // a further entry.
+  // A diverged node's data differ from the leader's, so make its reads wait until it has committed
+  // another entry.
   read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
 }
 

@@ -9,7 +9,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Bytes charged for each entry being applied, in addition to its payload.
+// Bytes that each entry adds to applying_bytes_, in addition to its payload.
 constexpr uint64_t kEntryOverhead = 64;
 
 }  // namespace
@@ -17,9 +17,9 @@ constexpr uint64_t kEntryOverhead = 64;
 bool Core::HardStateChanged() const {
   if (term_ != last_hard_.term || vote_ != last_hard_.vote) return true;
   if (commit_ == last_hard_.commit) return false;
-  // A new commit index alone is not worth a write, because it is relearned after a crash. But it
-  // must be stored with new entries. Otherwise a restarted node could revert to a membership older
-  // than the one under which those entries were appended.
+  // A new commit index alone is not worth a write, because the node relearns it after a crash. But
+  // the commit index must be stored along with new entries. Otherwise a restarted node could revert
+  // to a membership older than the one under which those entries were appended.
   return log_.HasUnpersisted() || conf_changed_;
 }
 

@@ -27,14 +27,14 @@ struct ReadState {
 struct Ready {
   uint64_t number = 0;                  // ascending from 1
   std::optional<SoftState> soft_state;  // set when it changed
-  // Set when the term or vote changed. A changed commit index alone is not worth a write; it is
-  // included with the next entries, or with the membership that ApplyConfChange returned.
+  // Set when the term or vote has changed. A new commit index alone is not worth a write, so it is
+  // included only along with the next entries, or with the membership returned by ApplyConfChange.
   std::optional<HardState> hard_state;
   std::optional<SnapshotMeta> snapshot;         // install before entries
   std::vector<Entry> entries;                   // to persist; replace conflicting ones
   std::vector<Message> messages;                // send at once
   std::vector<Message> messages_after_persist;  // send once this Ready is durable
-  std::vector<Entry> committed_entries;         // durable on a quorum and here; apply in order
+  std::vector<Entry> committed_entries;  // durable on a quorum and on this node; apply in order
   std::vector<ReadState> read_states;
   std::vector<uint64_t> read_tokens_dropped;  // leadership lost: answer kNotLeader or retry
 };

@@ -35,8 +35,8 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
-// Starts a recovery if this node lacks the last entry that it has acknowledged, which each
-// heartbeat names. The disk was then silently rolled back, and may have lost a vote as well.
+// Each heartbeat names the last entry that this node has acknowledged. If the log lacks that entry,
+// the disk was silently rolled back and may have lost a vote as well, so this starts a recovery.
 void Core::DetectLostEntries(const Message& heartbeat) {
   if (recovery_ || diverged() || heartbeat.index <= commit_ || KIWI_MUTANT(kLostLogUnnoticed))
     return;
@@ -45,9 +45,9 @@ void Core::DetectLostEntries(const Message& heartbeat) {
   if (!present) StartRecovery(/*vote_lost=*/true);
 }
 
-// Sends kRecovery on each heartbeat until the leader responds. A delayed acknowledgement from
-// before the loss can make the leader skip the missing entries again, so the request is then
-// repeated with exponential backoff while no entries arrive.
+// Sends kRecovery on each heartbeat until the leader responds. Even after the response, the request
+// is repeated with exponential backoff while no entries arrive, because a delayed acknowledgement
+// from before the loss can make the leader skip the missing entries again.
 void Core::RequestRecovery() {
   if (!recovery_) return;
   Recovery& r = CurrentRecovery();
@@ -77,10 +77,10 @@ void Core::HandleRecovery(const Message& m) {
   Send(std::move(response));
 }
 
-// Appends one empty entry, the barrier, per recovery, and returns true once the request may be
-// answered. A follower that has lost its vote must wait until the barrier commits. Other followers
-// need the entry too: they store the commit index along with it, so a restart cannot take them back
-// to an older membership.
+// Returns true once the leader may answer a follower's recovery request. Appends one empty entry,
+// the barrier, for each recovery. A follower that has lost its vote is answered only after the
+// barrier commits. Other recovering followers do not wait, but still need the entry: they persist
+// the commit index along with it, so a restart cannot take them back to an older membership.
 bool Core::PassBarrier(Progress& pr, const Message& request) {
   if (pr.barrier == 0 || pr.recovery_nonce != request.context) {
     if (transferee_ != kNoNode) return false;
@@ -122,9 +122,9 @@ void Core::MaybeFinishRecovery() {
   if (durable && r.target && std::min(r.matched, log_.persisted()) >= *r.target) recovery_.reset();
 }
 
-// Returns true if no entry can be committed and no leader elected without this node. This holds for
-// each of two voters, unless another node may be using a different set of voters: the previous one
-// (voters_term != 0), or that of a pending change.
+// Returns true if no entry can be committed and no leader elected without this node. That is the
+// case when this node is one of exactly two voters, unless another node may be using a different
+// voter set: either the previous set (voters_term != 0), or the set from a pending change.
 bool Core::InEveryQuorum() const {
   if (KIWI_MUTANT(kAnyNodeInEveryQuorum)) return true;
   const bool change_pending = !conf_entries_.empty() && conf_entries_.back() > conf_.index;

@@ -12,8 +12,8 @@ Status Core::CanPropose(uint64_t bytes) const {
   if (transferee_ != kNoNode && !KIWI_MUTANT(kProposeDuringTransfer)) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
-  // With nothing uncommitted, accept a proposal of any size. Otherwise one above the limit could
-  // never be accepted.
+  // If no bytes are uncommitted, accept a proposal of any size. Otherwise a proposal larger than
+  // the limit could never be accepted.
   if (uncommitted_bytes_ > 0 && uncommitted_bytes_ + bytes > options_.max_uncommitted_bytes) {
     return Status(StatusCode::kBusy, "too many uncommitted bytes");
   }
@@ -148,9 +148,11 @@ void Core::SendSnapshot(Progress& pr) {
   Send(std::move(m));
 }
 
-// Returns true if the snapshot has the current Membership::generation, and reaches the index of its
-// own membership. No log entry holds a generation's first membership, and only the node whose data
-// seeded the generation has the entries before it. With an older snapshot, a follower would keep an
+// Returns true if the snapshot may be sent to a follower: it belongs to the current
+// Membership::generation, and its index is at least that of the membership it carries.
+//
+// A generation's first membership is not in any log entry, and only the node whose data seeded the
+// generation has the entries that precede it. With an older snapshot, a follower would keep an
 // outdated membership, or could be elected without those entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {
   const Membership& m = snapshot.membership;
@@ -158,7 +160,7 @@ bool Core::MaySend(const SnapshotMeta& snapshot) const {
          snapshot.index >= m.index;
 }
 
-// Sends the follower nothing but a snapshot that covers `index`.
+// Stops sending entries to the follower until it has a snapshot that covers `index`.
 void Core::RequireSnapshot(Progress& pr, LogIndex index) {
   if (pr.snapshot_from >= index) return;
   pr.match = 0;
@@ -195,8 +197,8 @@ void Core::SendHeartbeats() {
 
 void Core::AppendEntries(Message& m) {
   // Ignore appends while this node's term may be outdated (recovery.cc). A node without a
-  // membership also ignores appends from the start of the log: no entry holds the first membership,
-  // so it needs a snapshot.
+  // membership also ignores appends that begin at the start of the log. It needs a snapshot
+  // instead, because the first membership is not in any entry.
   if (!TermKnown() || (m.index == 0 && conf_.voters.empty())) return;
   if (ConflictsWithCommitted(m)) {
     diverged_ = true;
@@ -230,8 +232,9 @@ void Core::AppendEntries(Message& m) {
   NoteMatch(last_new);
 }
 
-// Appends the message's new entries, and truncates the log only at a conflict. Entries beyond a
-// fully matching message stay, because the message may be a delayed one.
+// Appends the message's new entries, truncating the log only if an entry conflicts. If all of the
+// message's entries match, later entries in the log are kept, because the message may be a delayed
+// one.
 void Core::MergeEntries(Message& m) {
   size_t known = 0;
   while (known < m.entries.size() && log_.Matches(m.entries[known].index, m.entries[known].term)) {
@@ -268,8 +271,9 @@ void Core::TruncateFrom(LogIndex index) {
 void Core::HandleHeartbeat(const Message& m) {
   DetectLostEntries(m);
   // The leader derives m.commit from this node's acknowledgements, but this node may have lost
-  // those entries. So trust m.commit only if DetectLostEntries could compare terms or, during a
-  // recovery, as far as the log has been matched.
+  // those entries since. During a recovery, commit only as far as the log is known to match the
+  // leader's. Otherwise, trust m.commit only if the heartbeat allowed DetectLostEntries to check
+  // for a loss.
   if (recovery_) {
     CommitTo(std::min(m.commit, CurrentRecovery().matched));
   } else if (!diverged() && (m.log_term != 0 || m.index == 0)) {
@@ -299,7 +303,8 @@ void Core::HandleSnapshot(const Message& m) {
   const bool replaces = AwaitsReplacement() && meta.index >= log_.LastIndex();
   if (!stale || replaces) {
     if (log_.Matches(meta.index, meta.term) && !replaces) {
-      CommitTo(meta.index);  // The log has the entries; applying them beats loading the snapshot.
+      // The log already has the snapshot's entries, and applying them is cheaper than loading it.
+      CommitTo(meta.index);
     } else {
       log_.Restore(meta);
       if (ReplacesState()) state_trust_ = StateTrust::kDistrusted;
@@ -334,12 +339,12 @@ void Core::HandleAppendResponse(const Message& m) {
       m.reject ? std::pair(m.commit, m.context) : std::pair(m.index, m.log_term);
   if (LacksEntry(committed, committed_term))
     return OnFollowerDiverged(*pr, committed, committed_term);
-  if (m.index > log_.LastIndex()) return;   // The response is about another log.
+  if (m.index > log_.LastIndex()) return;   // The index is beyond this leader's log.
   if (m.index < pr->snapshot_from) return;  // The follower still needs its snapshot.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
-    // The follower's entry at the hint has m.log_term, so no entry of a later term can match.
-    // Skipping those needs at most one probe per term.
+    // The follower's entry at `hint` has term m.log_term, so none of our entries with a later term
+    // can match. Skipping them limits the search to one probe per term.
     if (m.log_term > 0) hint = log_.FindConflict(hint, m.log_term);
     if (pr->OnReject(m.index, hint)) appends_wanted_ = true;
     return;
@@ -374,7 +379,8 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   // transit.
   const bool repeated = pr->probe_sent;
   if (!KIWI_MUTANT(kProbeStuck)) pr->probe_sent = false;
-  // Free one slot of a full window, or lost appends would block it forever.
+  // If the in-flight window is full, free one slot. Otherwise lost appends would keep it full
+  // forever.
   if (pr->state == ProgressState::kReplicate && pr->inflights.Full()) pr->inflights.FreeFirst();
   if (pr->state != ProgressState::kSnapshot && !pr->probe_sent &&
       (pr->match < log_.LastIndex() || pr->state == ProgressState::kProbe)) {

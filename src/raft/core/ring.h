@@ -1,5 +1,5 @@
-// Queue in one block of memory that grows by doubling and never shrinks. Unlike std::deque, it does
-// not allocate in a steady state.
+// A queue in a ring buffer that grows by doubling and never shrinks. Unlike std::deque, it does not
+// allocate in a steady state.
 #pragma once
 
 #include <cstddef>

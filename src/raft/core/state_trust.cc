@@ -1,11 +1,11 @@
-// Replaces the state machine of a follower whose log is intact, but whose host has found that its
-// state is wrong.
+// Replaces a follower's state machine with a snapshot from the leader, when the follower's log is
+// intact but its host has found the applied state to be wrong.
 //
-// A snapshot replaces the whole log, and the follower must not drop an entry that it has
+// Installing a snapshot discards the whole log, and the follower must not drop an entry that it has
 // acknowledged. So the snapshot must reach the end of the follower's log, and be newer than its
-// state. The follower therefore stops applying, accepts entries until it has an unapplied entry of
-// the leader's term, and then accepts no more. The leader can always commit that entry, even if it
-// needs this follower for a quorum, and then creates the snapshot.
+// applied state. To arrange this, the follower stops applying, and accepts entries only until it
+// has an unapplied entry from the leader's term. The leader can always commit that entry, even if
+// it needs this follower for a quorum. It then creates the snapshot.
 #include "raft/core/core.h"
 
 namespace kiwi::raft {
@@ -22,8 +22,8 @@ bool Core::AwaitsReplacement() const {
   return ReplacesState() && log_.LastTerm() == term_ && log_.LastIndex() > handed_out_;
 }
 
-// Asks the leader for a snapshot. This also acknowledges the whole log, whose last entry is of the
-// leader's term.
+// Asks the leader for a snapshot, once this log ends with an entry from the leader's term. The
+// request also acknowledges the whole log.
 void Core::RequestReplacement() {
   if (!ReplacesState() || log_.LastTerm() != term_) return;
   Message m;
@@ -40,8 +40,8 @@ void Core::RequestReplacement() {
 void Core::HandleReplacementRequest(Progress& pr, const Message& m) {
   if (m.index < own_from_ || m.index > log_.LastIndex()) return;
   if (m.index <= m.commit) {
-    // The follower needs an unapplied entry before it can take a snapshot. Append one, in case no
-    // client writes.
+    // The follower can install a snapshot only once it has an unapplied entry. Append an empty one,
+    // in case no client writes.
     if (m.index == log_.LastIndex() && transferee_ == kNoNode)
       AppendOwn(EntryType::kNormal, nullptr);
     return;

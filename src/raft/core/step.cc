@@ -87,12 +87,13 @@ bool Core::StepTerm(const Message& m) {
   const bool forced = m.force && m.type == MessageType::kVote;
   if (IsVoteRequest(m.type) && !forced && LeaderMayHoldLease()) return false;
   if (m.term == term_) return true;
-  // A pre-vote carries the term that its sender would campaign in, so this node does not adopt that
-  // term.
+  // A pre-vote carries the term in which the candidate would campaign, not a current term, so do
+  // not adopt it.
   if (m.type == MessageType::kPreVote) return true;
   if (m.type == MessageType::kPreVoteResponse && !m.reject) return true;
-  // Only a granted vote resets the election timer (3.4). Otherwise a node with a fast clock and a
-  // short log could keep an electable node from ever campaigning.
+  // A vote request resets the election timer only if the vote is granted (dissertation 3.4).
+  // Otherwise a node with a fast clock and a short log could keep an electable node from ever
+  // campaigning.
   const bool keeps_timer = IsVoteRequest(m.type) && role_ != Role::kLeader;
   const int elapsed = election_elapsed_;
   const int timeout = election_timeout_;

@@ -25,15 +25,15 @@ inline constexpr uint64_t kNoLimit = std::numeric_limits<uint64_t>::max();
 struct InitialState {
   HardState hard_state;
   Membership membership;
-  // Directory with the state machine's checkpoints, from the last LogBatch::state_dir. Empty: the
-  // directory that a new node starts with.
+  // The directory that holds the state machine's checkpoints, as last set by LogBatch::state_dir.
+  // If empty, the node still uses its initial directory.
   std::string state_dir;
   // Disk id (Member::disk_id), or 0 if not written yet.
   uint64_t disk_id = 0;
 };
 
-// One atomic mutation of the log. Its parts take effect in this order: snapshot, entries (which
-// first remove conflicting ones), hard state.
+// One atomic mutation of the log. Its parts take effect in this order: snapshot, entries (replacing
+// any that conflict), hard state.
 struct LogBatch {
   const HardState* hard_state = nullptr;   // null: unchanged
   const Membership* membership = nullptr;  // null: unchanged
@@ -42,10 +42,10 @@ struct LogBatch {
   // Null: unchanged.
   const std::string* state_dir = nullptr;
   const uint64_t* disk_id = nullptr;  // null: unchanged
-  // Contiguous entries, from an index above the snapshot's and at most last_index + 1. They replace
-  // all entries from their first index on.
+  // Contiguous entries. The first index must be above the snapshot's, and at most last_index + 1.
+  // Any existing entries from that index on are replaced.
   const std::vector<Entry>* entries = nullptr;
-  bool sync = true;  // false: durable only by a later synced batch or Sync()
+  bool sync = true;  // If false, the batch is durable only after a later synced batch or Sync().
 };
 
 // Read access to the log, which is all that the core uses.
@@ -60,12 +60,13 @@ class LogReader {
   // take long; the core then asks again after Core::OnEntriesFetched.
   virtual Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi,
                                              uint64_t max_bytes) const = 0;
-  // Valid for first_index - 1 <= index <= last_index; otherwise kCompacted or kUnavailable.
-  // TermAt(0) is 0 while nothing is compacted.
+  // Returns the term of the entry at `index`. Fails with kCompacted if index < first_index - 1, and
+  // with kUnavailable if index > last_index. TermAt(0) is 0 as long as nothing has been compacted.
   virtual Result<Term> TermAt(LogIndex index) const = 0;
   virtual LogIndex FirstIndex() const = 0;
   virtual LogIndex LastIndex() const = 0;
-  // Returns the membership changes from index `from` on. The default reads all entries.
+  // Returns the membership changes at or after index `from`. The default implementation scans all
+  // entries.
   virtual Result<std::vector<Entry>> ConfChanges(LogIndex from) const;
   // Returns the most recent snapshot, whose index is 0 if there is none. Fails with
   // kSnapshotTemporarilyUnavailable while one is being made.
@@ -90,7 +91,8 @@ class Storage : public LogReader {
   virtual Status Compact(LogIndex index) = 0;
   // Payload bytes of all entries in the log.
   virtual uint64_t SizeBytes() const = 0;
-  // Payload bytes that Entries would have to read from disk; 0 if it would fail.
+  // Returns the payload bytes that Entries would have to read from disk for these arguments, or 0
+  // if that call would fail.
   virtual uint64_t BytesOnDisk(LogIndex /*lo*/, LogIndex /*hi*/, uint64_t /*max_bytes*/) const {
     return 0;
   }
@@ -100,7 +102,7 @@ class Storage : public LogReader {
     return Entries(lo, hi, max_bytes);
   }
 
-  // Shortcuts for Write(), synced.
+  // Shorthands for a synced Write().
   Status Append(const std::vector<Entry>& entries) { return Write({.entries = &entries}); }
   Status SetHardState(const HardState& hard_state) { return Write({.hard_state = &hard_state}); }
   Status SetMembership(const Membership& membership) { return Write({.membership = &membership}); }

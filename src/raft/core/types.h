@@ -19,9 +19,9 @@ inline constexpr NodeId kNoNode = 0;
 // The feature level that every build supports.
 inline constexpr uint64_t kBaseFeatureLevel = 1;
 
-// Maximum payload of an entry. Log, transport and snapshots accept every entry up to this size. The
-// limit for requests of clients is lower (raft/node/proposal.h), so that no component refuses an
-// entry that another has accepted.
+// Maximum payload of an entry. The log, the transport and snapshots all accept entries up to this
+// size. Client requests have a lower limit (raft/node/proposal.h), so that an entry accepted by one
+// component is never refused by another.
 inline constexpr uint64_t kEntryBytesMax = uint64_t{1280} << 20;
 
 // Immutable and shared: the log's tail, the send queues and the applier use the same bytes.
@@ -55,11 +55,11 @@ struct HardState {
 struct Member {
   NodeId id = kNoNode;
   std::string raft_host;    // address for other nodes
-  int raft_port = 0;        // 0: it listens for no peers (a cluster of one)
+  int raft_port = 0;        // 0 if the node does not listen for peers (a single-node cluster)
   std::string client_host;  // address for clients, in redirections and CLUSTER SLOTS
   int client_port = 0;
-  // Id of the member's disk, or 0 if it has none yet. A new value for the same node id means that
-  // the member has lost everything that it had acknowledged.
+  // The id of the member's disk, or 0 if it has none yet. If the disk id changes while the node id
+  // stays the same, the member has lost everything that it had acknowledged.
   uint64_t disk_id = 0;
   uint64_t feature_level = 0;  // highest level that its build supports; 0: not known yet
   int client_tls_port = 0;     // for clients that use TLS; 0: none
@@ -75,20 +75,21 @@ struct Member {
   bool operator==(const Member&) const = default;
 };
 
-// Members of the cluster with their roles and addresses (dissertation 4.3, joint consensus). The
-// log, each checkpoint and each snapshot store the whole record; the copy with the highest index
-// wins. Each list is sorted and has no duplicates.
+// The members of the cluster, with their roles and addresses (dissertation 4.3, joint consensus).
+// The log, each checkpoint and each snapshot hold a full copy of this struct; the copy with the
+// highest index wins. Each list is sorted and has no duplicates.
 struct Membership {
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
-  std::vector<NodeId> voters_outgoing;  // not empty: in a joint configuration
+  std::vector<NodeId> voters_outgoing;  // the old voters; empty unless the configuration is joint
   std::vector<NodeId> learners_next;    // become learners when the joint configuration is left
   bool auto_leave = false;
   // Index of the entry that produced this record, or 0 at bootstrap. Replaying a change at or below
   // this index has no effect.
   LogIndex index = 0;
-  // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
-  // later change has confirmed them (Core::MaybeConfirmVoters).
+  // The term of the entry that last changed the set of voters. 0 if the voters have never changed,
+  // or if there are two voters and a later no-op change has confirmed them
+  // (Core::MaybeConfirmVoters).
   Term voters_term = 0;
   // cluster_id, shard and generation identify the Raft group, and never change within it. A
   // disaster recovery (kiwi-ctl recover) starts a new Raft group with a higher generation. See
@@ -97,14 +98,15 @@ struct Membership {
   uint32_t shard = 1;
   uint64_t generation = 0;
   NodeId last_id = kNoNode;     // highest id ever used; ids are never reused
-  std::vector<Member> members;  // records of the nodes above, as far as known
+  std::vector<Member> members;  // member records of the nodes in the lists above, where known
 
   const Member* Find(NodeId id) const;
   void Put(const Member& member);
   // True if the node is a voter or learner, in either half of a joint configuration.
   bool HasRole(NodeId id) const;
-  // Returns the cluster's feature level: the highest that all members support. NextMembership
-  // refuses a change that would lower it, because the log may contain commands that need it.
+  // Returns the cluster's feature level: the highest level that all members support. NextMembership
+  // refuses any change that would lower it, because the log may already contain commands that
+  // require this level.
   uint64_t FeatureLevel() const;
   bool Valid() const;
   static auto Fields(auto& m) {

@@ -31,8 +31,8 @@ Status CheckInitialMember(const Surveyed& node, size_t count) {
             at + " belongs to shard " + std::to_string(node.view->called_as) +
                 " of a cluster that calls it; run kiwi-ctl recover to see the options"};
   }
-  // Refuse if the node lists more peers than were named, because an omitted peer may have the
-  // cluster's data.
+  // Refuse if the node's raft.initial-members has more nodes than the caller has named, because an
+  // omitted node may have the cluster's data.
   if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
     return {StatusCode::kInvalidArgument, "name all nodes in raft.initial-members of " + at};
   return {};
@@ -46,7 +46,8 @@ bool MakesMember(const JoinToken& token, const NodeView& node) {
   return member != nullptr && member->disk_id != 0 && token.membership.HasRole(member->id);
 }
 
-// Asserts the postconditions of PlanBootstrap. They hold whatever the nodes have answered.
+// Asserts the postconditions of PlanBootstrap, which must hold regardless of what the nodes
+// answered.
 void AssertBootstrapRecord(const JoinToken& record, std::span<const Surveyed> nodes) {
   const raft::Membership& group = record.membership;
   KIWI_DCHECK(group.cluster_id != 0 && GenerationNumber(group.generation) == 1,
@@ -61,8 +62,8 @@ void AssertBootstrapRecord(const JoinToken& record, std::span<const Surveyed> no
   }
 }
 
-// Returns the name of the file that the node has staged for --restore-from, or "". Any other staged
-// file is left over from a recovery.
+// Returns the name of the node's staged file if it was staged by --restore-from. Returns ""
+// otherwise, because any other staged file is a leftover from a recovery.
 std::string CloneOf(const NodeView& node) {
   return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
 }
@@ -119,8 +120,8 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
   // A shard's first generation is never compared with an earlier one, so it needs no real
-  // timestamp. A random time in the past distinguishes it from the first generations of other
-  // shards.
+  // timestamp. Use a random time in the past, which makes it differ from the first generations of
+  // other shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
   record.staged = CloneOf(*initial_members.front());
   for (const NodeView* const node : initial_members) {
@@ -172,9 +173,9 @@ Step Wait(std::string reason, Advice advice = Advice::kNone) {
   return {.condition = {State::kUninitialized, std::move(reason), advice}};
 }
 
-// Returns the contact that knows most about the current leader, or null if none is a member. A
-// cluster that expects this node comes first, because another cluster may have taken over a peer's
-// address.
+// Returns the contact with the best information about the current leader, or null if no contact is
+// a cluster member. Prefers contacts whose cluster expects this node, because a different cluster
+// may have taken over a peer's address.
 const Surveyed* FindGuide(const NodeView& self, std::span<const Surveyed> contacts) {
   const Surveyed* guide = nullptr;
   const auto rank = [&self](const NodeView& v) {
@@ -239,8 +240,8 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         const NodeView& node, const raft::Member* known, bool running,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // Admission discards the disk's data. Without an operator, that is safe only if the disk is
-  // uninitialized, or if the current generation of the shard has removed it.
+  // Admitting a node discards the data on its disk. Without an operator's consent, that is safe
+  // only if the disk is uninitialized, or was removed from the shard in the current generation.
   if (!node.uninitialized() &&
       (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is already initialized");
@@ -310,9 +311,9 @@ bool HasTaken(const NodeView& self, const JoinToken& token) {
 
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.fenced() || !CheckToken(self, *other.record).ok()) return nullptr;
-  // The donor, whose data seed the shard, never accepts the record from another node. The others
-  // got the record from the donor, so a donor that lacks it must be running on an older copy of its
-  // disk.
+  // The donor, whose data seed the shard, never accepts the bootstrap record from another node. The
+  // other nodes got the record from the donor in the first place, so if the donor lacks it now, the
+  // donor must be running on an older copy of its disk.
   return FindReservation(*other.record, self)->node == other.record->donor ? nullptr
                                                                            : &*other.record;
 }

@@ -1,6 +1,6 @@
 // The requests that nodes and kiwi-ctl send to a node about its identity (docs/formats.md,
-// "Identity"). They travel over the raft port, so the caller has proven the raft secret. Each of
-// them may be repeated.
+// "Identity"). They arrive on the Raft port, so the sender has already authenticated with
+// raft.secret. Every request is safe to retry.
 #pragma once
 
 #include <cstdint>
@@ -17,11 +17,11 @@
 
 namespace kiwi::identity {
 
-// Asks for the node's NodeView. A member periodically sends this request, with its own view, to
-// each member to which it is not connected.
+// Asks for the node's NodeView. Each member periodically sends a Hello, carrying its own view, to
+// every member to which it has no connection.
 struct Hello {
   std::optional<NodeView> from;
-  bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
+  bool whole_record = false;  // Include the commands, which may be large, in NodeView::record.
 
   static auto Fields(auto& r) { return std::tie(r.from, r.whole_record); }
 };
@@ -33,16 +33,16 @@ struct Ask {
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Makes the node join the shard that `token` describes. The node replies once that is durable, and
-// then restarts.
+// Makes the node join the shard that `token` describes. The node replies once it has durably
+// accepted the token, and then restarts.
 struct Adopt {
   JoinToken token;
 
   static auto Fields(auto& r) { return std::tie(r.token); }
 };
 
-// Tells a node that a recovery is ending its generation in favour of `successor`. The node stops
-// acknowledging writes, and replies once the fence is durable.
+// Tells a node that a disaster recovery is replacing the node's generation with `successor`. The
+// node stops acknowledging writes, and replies once the fence is durable.
 struct Fence {
   raft::Membership successor;
   // The Membership::generation that the operator has agreed to end, or 0. A node of a later
@@ -56,9 +56,10 @@ struct Fence {
   static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
 };
 
-// Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file,
-// and returns the file's name. A node has at most one staged file, in the format of a backup.
-// JoinToken::staged names this file to make it the initial data of a new generation.
+// Makes the node write its applied state (or, if its disk is damaged, its remaining checkpoint) to
+// a staged file, and returns the file's name. A node has at most one staged file, which is in
+// backup format. Naming that file in JoinToken::staged makes it the initial data of a new
+// generation.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -71,9 +72,9 @@ struct ReadStaged {
   static auto Fields(auto& r) { return std::tie(r.offset); }
 };
 
-// Uploads the node's staged file (see StageOwn) piece by piece, in order. Offset 0 begins a new
-// file. An empty piece ends it; the node then checks that it can read the file, and returns its
-// name.
+// Uploads one piece of the node's staged file (see StageOwn). Pieces must be sent in order, and
+// offset 0 begins a new file. An empty piece ends the upload; the node then checks that it can read
+// the file, and returns the file's name.
 struct WriteStaged {
   uint64_t offset = 0;
   std::string bytes;
@@ -81,23 +82,24 @@ struct WriteStaged {
   static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
 };
 
-// Lets a shard serve after this cold start without the usual confirmation by another shard that its
-// data are current (cluster/shards/core/check_in.h).
+// Lets a shard serve after the current cold start without waiting for its witness shard to confirm
+// that its data are up to date (cluster/shards/core/check_in.h).
 struct Waive {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the users, functions and settings that a node of a shard has applied, as a
-// shards::SharedCopy.
+// Returns the ACL users, functions and settings that the node has applied, as a shards::SharedCopy.
 struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the Peers options that the node would have after a restart, which rereads its
-// configuration. Fails if the configuration, the encryption keys or a full disk would keep the node
-// from restarting with a JoinToken.
+// Checks that the node could restart with a JoinToken, and returns the Peers options that it would
+// then read from its configuration. Fails if an invalid configuration, missing encryption keys or a
+// full disk would prevent the restart.
 struct CheckRestart {
-  bool needs_keys = true;  // False for a node whose data are replaced.
+  // Whether to check that the node has the encryption keys for its current data. False if those
+  // data are about to be replaced.
+  bool needs_keys = true;
 
   static auto Fields(auto& r) { return std::tie(r.needs_keys); }
 };
@@ -114,12 +116,14 @@ inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 using Request = std::variant<Hello, Ask, Adopt, Fence, StageOwn, ReadStaged, WriteStaged, Waive,
                              ReadShared, CheckRestart, ReadUsers>;
 
-// Reaches nodes by their addresses. Both methods block, with a timeout that depends on the request.
+// Sends identity requests to nodes by address. Both methods block, with a timeout that depends on
+// the request.
 class Nodes {
  public:
   virtual ~Nodes() = default;
 
-  // Returns a reply or an error for each address. After kNetwork, the request may have arrived.
+  // Sends `request` to each address, and returns a reply or an error for each. A kNetwork error
+  // does not rule out that the node received the request.
   virtual std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
                                                     const Request& request) = 0;
   Result<std::string> Call(const Address& address, const Request& request) {
@@ -130,13 +134,13 @@ class Nodes {
 // Sends `hello` to each address, and returns the answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
-// Sends CheckRestart. The error names the address. It is kBusy if the node is unreachable or
-// restarting, and otherwise kInvalidArgument.
+// Sends CheckRestart to `address`. Returns kBusy if the node is unreachable or restarting, and
+// kInvalidArgument for any other failure. The error message includes the address.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
-// Sends the bootstrap `record` to the nodes in record.reservations, at their addresses in
-// `surveyed`. Succeeds once the first of them has it, because the nodes also pass it to each other.
-// If the record has a donor, only the donor is sent it. The donor passes it on after loading its
-// data, so that no other node gives up its own data before then.
+// Sends the bootstrap `record` to the nodes in record.reservations, using their addresses from
+// `surveyed`. Succeeds once the first of those nodes has the record, because nodes also pass it to
+// each other. If there is a donor, the record is sent only to the donor, which passes it on after
+// loading its data. This keeps the other nodes from giving up their own data too early.
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record);
 
 }  // namespace kiwi::identity

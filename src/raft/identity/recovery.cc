@@ -19,14 +19,14 @@ bool Belongs(const NodeView& node, const raft::Membership& group) {
 
 bool HasData(const NodeView& node) { return node.disk == Disk::kIntact || node.last_index != 0; }
 
-// Returns true if the node cannot send a snapshot without first committing an entry: its state is
-// distrusted, or a poison record keeps it from applying the entries that precede its new
-// generation.
+// Returns true if the node cannot send a snapshot without first committing an entry. That happens
+// if its state is distrusted, or if a poison record keeps it from applying the entries that precede
+// its new generation.
 bool CannotShare(const NodeView& node) {
   return node.distrusted || (node.record && node.applied_index < node.membership.index);
 }
 
-// Returns a key by which the best donor sorts highest. Within a generation, logs compare as in a
+// Returns a sort key that is highest for the best donor. Within a generation, logs compare as in a
 // Raft election.
 auto Rank(const NodeView& node) {
   return std::tuple(HasData(node), node.membership.generation, !node.distrusted, node.last_term,
@@ -67,8 +67,8 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (initial_members.empty()) return Impossible("no node of the cluster answers" + why);
-  // If no node knows the old cluster id, a node that does not answer now could never be fenced
-  // later, so all must answer.
+  // If no node knows the old cluster id, all nodes must answer, because an unresponsive node could
+  // never be fenced later.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -128,14 +128,15 @@ std::vector<raft::NodeId> LostWith(const RecoveryPlan& plan, const raft::Members
   return lost;
 }
 
-// Asserts the postconditions of PlanRecovery. They hold whatever the nodes have answered. `group`
-// is the newest membership that any node knows.
+// Asserts the postconditions of PlanRecovery, which must hold regardless of what the nodes
+// answered. `group` is the newest membership known to any node.
 void AssertRecoveryPlan(const RecoveryPlan& plan, const RecoveryRequest& request,
                         const raft::Membership& group) {
   const JoinToken& record = plan.record;
   const raft::Membership& next = record.membership;
   KIWI_DCHECK(group.cluster_id == 0 || SameShard(next, group), "a recovery keeps the cluster id");
-  // A corrupt answer can name the highest possible generation, whose successor wraps around.
+  // The second condition allows for wraparound: a corrupt answer could name the highest possible
+  // generation.
   KIWI_DCHECK(next.generation > plan.ended || (next.generation >> kGenerationRandomBits) == 0,
               "a recovery starts a later generation");
   KIWI_DCHECK(record.reservations.size() == plan.initial_members.size(),
@@ -189,8 +190,8 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
       }
       all.push_back(std::move(node));
     }
-    // From now on, follow only the shard that the first answers have named. If they name different
-    // shards, stop; PlanRecovery reports that.
+    // In later rounds, survey only the shard that the answers so far belong to. If they belong to
+    // different shards, stop here; PlanRecovery reports the conflict.
     const Result<raft::Membership> newest = NewestMembership(all, wanted);
     if (!newest.ok()) return all;
     wanted = *newest;
@@ -230,8 +231,8 @@ bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group)
       candidate->membership.voters.size() > 1) {
     return false;
   }
-  // The candidate counts votes by its own, possibly older membership, so it needs a quorum in that
-  // one too.
+  // The candidate counts votes according to its own membership, which may be older, so it needs a
+  // quorum in both memberships.
   return has_quorum(*newest) && candidate != nullptr && has_quorum(candidate->membership);
 }
 

@@ -24,56 +24,61 @@
 namespace kiwi::identity {
 
 enum class Source : uint8_t {
-  kSurvivors,  // The best log that remains, or the checkpoint of a damaged disk.
+  kSurvivors,  // The most up-to-date surviving log, or the checkpoint on a damaged disk.
   kFile,       // A file that the caller uploads to the donor (WriteStaged).
   kNothing,
 };
 
 struct RecoveryRequest {
-  // The shard to recover. Its generation and members are the newest that the caller knows from
-  // other sources, such as a backup or the directory of shards. If its cluster id is 0, all
-  // surveyed nodes must belong to one shard.
+  // The shard to recover, with the newest generation and members that the caller knows of from
+  // other sources, such as a backup or the shard directory. If its cluster id is 0, all surveyed
+  // nodes must belong to the same shard.
   raft::Membership group;
   Source source = Source::kSurvivors;
-  raft::NodeId donor = raft::kNoNode;  // The operator's choice of the node whose data are kept.
-  // Unix time in seconds. If two recoveries are unaware of each other, the later one wins, because
-  // its operator has agreed to lose the nodes of the earlier one.
+  raft::NodeId donor = raft::kNoNode;  // The donor, if the operator has chosen one.
+  // The Unix time of this recovery, in seconds. If two recoveries are unaware of each other, the
+  // later one wins, because its operator has agreed to lose the nodes that took part in the earlier
+  // one.
   uint32_t time_s = 0;
 };
 
 struct RecoveryPlan {
-  // The newest Membership::generation that any node knows. If the donor's data are of an earlier
-  // generation, all writes of the ended one are lost.
+  // The generation that this recovery ends: the newest Membership::generation known to any node. If
+  // the donor's data are from an earlier generation, all writes of the ended generation are lost.
   uint64_t ended = 0;
   // The JoinToken that starts the new generation, with the donor first in `reservations`. Absent
-  // members stay as learners, so that the shard keeps contacting their addresses. It can then fence
-  // an old disk that returns there, or admit an uninitialized one.
+  // members remain in the membership as learners, so that the shard keeps contacting their
+  // addresses. The shard can then fence an old disk that reappears at such an address, or admit an
+  // uninitialized disk there.
   JoinToken record;
   // The nodes that take part, in the order of record.reservations.
   std::vector<Surveyed> initial_members;
-  // Members that do not answer, or at whose address a node of another cluster or shard answers.
-  // They may still be serving, and must be stopped. If no node knows the members, this lists the
-  // addresses that do not answer, with id 0.
+  // Members that do not answer, or whose address is now used by a node of another cluster or shard.
+  // They may still be serving, and must be stopped. If no node knows the membership, this lists the
+  // unresponsive addresses instead, each with id 0.
   std::vector<raft::Member> absent;
-  // With Source::kSurvivors: the sorted ids of members that may hold writes which the recovery
-  // loses.
+  // With Source::kSurvivors: the sorted ids of members that may hold writes that will be lost in
+  // this recovery.
   std::vector<raft::NodeId> lost_with;
 };
 
-// Surveys the addresses, and then every member and configured peer that the answers name, until no
-// new address turns up. A node of another cluster or shard counts as one that does not answer.
+// Surveys `addresses`, and then every member and configured peer named in the answers, until no new
+// address turns up. A node of another cluster or shard is treated as unresponsive.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);
 // Returns true if the shard needs no recovery: a quorum of its newest generation is intact and can
 // elect a leader, and no member has diverged.
 bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group);
-// Plans a recovery from the nodes' answers (step 1 above). Returns kInvalidArgument if no node can
-// supply the data.
+// Plans a recovery from the nodes' answers (step 1 at the top of this file). Returns
+// kInvalidArgument if no node can supply the data.
 Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
                                   Entropy entropy);
-// Performs steps 2 to 4 above, and returns the final plan, or kBusy if that would lose more than
-// `confirmed`. Calls `prepare` with the final plan while the old logs are frozen. `prepare` must
-// add record.commands; with Source::kFile it must also upload the file to the first initial member,
+// Performs steps 2 to 4 of the procedure at the top of this file, and returns the final plan.
+// Returns kBusy if that plan would lose more than `confirmed`, the plan that the operator agreed
+// to.
+//
+// Calls `prepare` with the final plan while the old logs are frozen. `prepare` must fill in
+// record.commands. With Source::kFile, it must also upload the file to the first initial member,
 // and set record.staged.
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,

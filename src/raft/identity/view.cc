@@ -43,7 +43,7 @@ bool JoinToken::Valid() const {
     const raft::Member* const member = membership.Find(reservation.node);
     return member != nullptr && member->disk_id != 0 && membership.HasRole(reservation.node);
   };
-  // Only the sole member of a shard needs no address.
+  // Every member needs a reachable address, unless it is the shard's only member.
   const auto reachable = [this](const raft::Member& member) {
     return membership.members.size() == 1 || CheckMember(member).ok();
   };
@@ -94,8 +94,8 @@ std::string Condition::ToString() const {
 
 Condition ConditionOf(const NodeView& node) {
   if (node.fenced_by != 0) {
-    // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun.
-    // In that case the command suggests `kiwi-ctl replace`.
+    // Advise `kiwi-ctl recover`, because only that command can tell whether the newer generation
+    // has begun. If it has, the command suggests `kiwi-ctl replace` instead.
     return {State::kFenced,
             fmt::format("a recovery has ended generation {}, to which this disk belongs",
                         GenerationNumber(node.membership.generation)),

@@ -1,6 +1,6 @@
-// The types of the identity rules: the view that a node reports of itself, the join token that
+// Types used by the identity rules: a node's report about itself (NodeView), the join token that
 // makes disks members of a shard, and the states in which a node refuses clients. A shard is one
-// Raft group, called `group` in the code. Most clusters have only one.
+// Raft group, called `group` in the code. Most clusters have only one shard.
 #pragma once
 
 #include <algorithm>
@@ -22,24 +22,25 @@ inline constexpr size_t kMembersMax = 1000;
 // The id of a new node may exceed the highest id so far by at most this much.
 inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 
-// Name prefix of a staged file (NodeView::staged) that belongs to no cluster and seeds a new one
-// (--restore-from).
+// Name prefix of a staged file (NodeView::staged) that comes from --restore-from. Such a file
+// belongs to no cluster, and seeds a new one.
 inline constexpr std::string_view kClonePrefix = "clone-";
 
 // A source of randomness, which returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
 // A generation (Membership::generation) identifies one life of a shard, from a bootstrap or
-// recovery to the next recovery. It packs a time, a counter and random bits, and a later one
-// compares higher. The time orders generations that were begun independently. Operators see only
-// the counter.
+// recovery to the next recovery. The value packs a timestamp, a counter and random bits, so that a
+// later generation compares higher. The timestamp orders generations that were begun independently.
+// Operators see only the counter.
 inline constexpr int kGenerationRandomBits = 18;
 inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// Returns the successor of generation `after`, with the next counter value. It compares higher than
-// `after` even if `time_s`, the Unix time in seconds, is too low.
+// Returns the generation that follows `after`, with the next counter value. The result compares
+// higher than `after` even if `time_s`, the Unix time in seconds, is earlier than the timestamp in
+// `after`.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
@@ -48,7 +49,7 @@ inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy)
 // Returns a random cluster id or disk id: not 0, and small enough for a signed RESP integer.
 inline uint64_t NewId(Entropy entropy) { return entropy() >> 1 | 1; }
 
-// The address of a node's raft.port. A node without one has port 0.
+// Returns the member's Raft address. The port is 0 if the node has no raft.port.
 inline Address AddressOf(const raft::Member& member) {
   return {member.raft_host, member.raft_port};
 }
@@ -57,11 +58,11 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// The part of a JoinToken that reserves the member id `node` for the node that has this address and
-// this disk id.
+// The part of a JoinToken that reserves member id `node` for one specific node, identified by its
+// address and disk id.
 struct Reservation {
   raft::NodeId node = raft::kNoNode;
-  Address address;  // As the node announces it.
+  Address address;  // The address that the node itself announces.
   uint64_t disk = 0;
 
   static auto Fields(auto& s) { return std::tie(s.node, s.address, s.disk); }
@@ -69,21 +70,21 @@ struct Reservation {
 };
 
 // A one-time permission for the disks in `reservations` to become members of a shard; there is no
-// other way to join. A token that begins a generation is called a bootstrap record; a leader issues
-// all others. Accepting a token gives the disk a new id, the one in `membership`, so no token works
-// twice.
+// other way to join. A token that begins a generation is called a bootstrap record. All other
+// tokens are issued by a leader. A disk that accepts a token takes on the new disk id given in
+// `membership`, so no token works twice.
 struct JoinToken {
   raft::Membership membership;
   std::vector<Reservation> reservations;
-  // The member from which the others get the data. Without one, all begin empty.
+  // The member that supplies the data to the others. If there is no donor, all members begin empty.
   raft::NodeId donor = raft::kNoNode;
-  // The name of the donor's file with the shard's data (NodeView::staged). If empty, the donor
-  // keeps its log and its disk id.
+  // The name of the donor's staged file (NodeView::staged), which holds the shard's data. If empty,
+  // the donor keeps its existing log and disk id instead.
   std::string staged;
   uint64_t hash_seed = 0;  // Only for a generation that begins empty.
   // The first commands of the new generation, in their logged form. They count as committed.
   std::vector<std::vector<std::string>> commands;
-  raft::LogIndex donor_index = 0;  // Minimum last index of a donor that keeps its log.
+  raft::LogIndex donor_index = 0;  // If the donor keeps its log, that log must reach this index.
 
   JoinToken WithoutCommands() const {
     return {membership, reservations, donor, staged, hash_seed, /*commands=*/{}, donor_index};
@@ -98,21 +99,21 @@ struct JoinToken {
 
 enum class Disk : uint8_t {
   kUninitialized,  // has never been a member
-  kEmpty,          // a member that waits for its shard's data, perhaps after damage
+  kEmpty,          // a member awaiting its shard's data, perhaps after damage
   kIntact,         // has a checkpoint and a log
   kDamaged,        // cannot be opened
 };
 
 // The options that decide how a node bootstraps or joins a shard.
 struct Peers {
-  std::vector<Address> listed;  // The other nodes that an uninitialized node asks.
-  Address listed_as;            // This node's own entry in that list, if it has one.
-  bool may_add = false;         // May become a new member, and not just replace one.
-  bool bootstrap = false;       // raft.bootstrap.
-  bool first = false;           // This node has the lowest id in that list.
+  std::vector<Address> listed;  // The peers that an uninitialized node contacts.
+  Address listed_as;            // This node's own entry in the configured peer list, if any.
+  bool may_add = false;    // The node may join as an additional member, not only as a replacement.
+  bool bootstrap = false;  // raft.bootstrap.
+  bool first = false;      // This node has the lowest id in the configured peer list.
   bool cluster_enabled = false;
   uint64_t voters_max = 0;  // raft.replication-factor.
-  bool sets_users = false;  // The configuration has a password or users.
+  bool sets_users = false;  // The configuration sets a password or ACL users.
 
   static auto Fields(auto& p) {
     return std::tie(p.listed, p.listed_as, p.may_add, p.bootstrap, p.first, p.cluster_enabled,
@@ -122,7 +123,7 @@ struct Peers {
 };
 
 struct NodeView {
-  raft::Member self;  // An uninitialized node gives its configured id.
+  raft::Member self;  // For an uninitialized node, the id is the configured one.
   Peers peers;
   Disk disk = Disk::kUninitialized;
   // The cluster id is 0 if the node is uninitialized, or too damaged to know its cluster.
@@ -135,24 +136,25 @@ struct NodeView {
   bool distrusted = false;   // The applied state differs from the shard's; the log is intact.
   raft::NodeId leader = raft::kNoNode;
   raft::Term last_term = 0;
-  // The log's last index. If the disk is not intact: the index of a remaining checkpoint, or 0.
+  // The log's last index. If the disk is not intact, this is the index of a surviving checkpoint,
+  // or 0 if there is none.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
   // The name of a file, in backup format, that can seed a new generation (StageOwn). Files with
   // equal contents have equal names.
   std::string staged;
-  // The JoinToken that started this generation, kept until the generation has committed an entry.
-  // The initial members get it from each other through this field. It includes the commands only if
-  // Hello::whole_record is set.
+  // The bootstrap record that started this generation, kept until the generation has committed an
+  // entry. The initial members pass it to each other through this field. Its commands are included
+  // only if Hello::whole_record is set.
   std::optional<JoinToken> record;
   std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
-  std::string damage;             // The error of a damaged disk.
+  std::string damage;             // If the disk is damaged, the error message.
   std::string shard;              // An encoded shards::ShardView, or empty.
-  // The shard that lists this uninitialized node as a member, according to a recent call from
-  // another shard. 0: none.
+  // For an uninitialized node: the number of the shard that lists it as a member, according to a
+  // recent request from another shard. 0 if there is none.
   uint32_t called_as = 0;
-  // Term and index of the log entry whose ACL users ReadUsers returns, or 0. After damage it may be
-  // later than the checkpoint.
+  // The log position (term and index) of the ACL users that ReadUsers would return, or 0. On a
+  // damaged disk, this position may be later than the checkpoint.
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
 
@@ -185,14 +187,14 @@ struct Surveyed {
   Address address;
   std::optional<NodeView> view;
   std::string error;
-  bool refused = false;  // A process listens there, but the handshake fails.
+  bool refused = false;  // Something listens at the address, but the handshake failed.
 };
 
 // The states in which a node refuses clients, in order of severity. A node reports the most severe
 // one that applies. Errors, /health and RAFT.STATUS all begin with the state's name.
 enum class State : uint8_t {
   kServing,
-  kWaiting,        // The node lacks something that may arrive by itself.
+  kWaiting,        // The node is waiting for something that may arrive without an operator.
   kUninitialized,  // The node belongs to no cluster.
   kNeedsRecovery,  // The node or its shard lacks acknowledged writes.
   kFenced,         // The node was removed, or a recovery has ended its generation.

@@ -1,12 +1,12 @@
-// The durable Raft log, independent of its engine. This class validates mutations and serves reads;
-// an engine adds the disk access (open_log.h opens one). The newest entries stay in memory, so that
-// the applier and healthy followers never read the disk. This class encrypts entries before any
-// engine sees them, and keeps them unencrypted in memory (entry_cipher.h).
+// The durable Raft log, independent of its storage engine. This class validates mutations and
+// serves reads; a subclass for each engine adds the disk access (see open_log.h). The newest
+// entries stay in memory, so that the applier and healthy followers never cause disk reads. Entries
+// are encrypted before they reach the engine, but are cached unencrypted (entry_cipher.h).
 //
 // Threads: the rules of Storage (raft/core/storage.h) apply. Sync() may run concurrently with one
 // mutation, and covers every write that returned before the call. Reads of recent entries, and all
-// other const methods, take one short mutex. Reads of older entries use the disk, and truncation
-// and compaction wait for them.
+// other const methods, only hold a mutex briefly. Reads of older entries go to the disk, and block
+// truncation and compaction until they finish.
 #pragma once
 
 #include <cstdint>
@@ -53,20 +53,22 @@ class DurableLog : public Storage {
   // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
   virtual Status ReleaseAllSpace() = 0;
 
-  // Makes the log writable again once the cause of an error is gone. Checks that the disk is
-  // writable, and rereads the log as at startup. Earlier writes are present. The failed mutation
-  // took effect completely or not at all, so the owner must read the state again. Returns
-  // kCorruption if the disk has lost acknowledged entries. Counts as a mutation.
+  // Makes the log writable again once the cause of a disk error is gone. Checks that the disk is
+  // writable, and rereads the log as at startup. All writes before the failed mutation are
+  // preserved. The failed mutation itself took effect either completely or not at all, so the
+  // caller must reread the log's state. Returns kCorruption if the disk has lost acknowledged
+  // entries. Must not run concurrently with a mutation.
   Status Resume();
 
   // Rereads the log from the disk, and returns kCorruption if it is damaged. May run concurrently
-  // with all other methods. Reports the bytes read to `pace`, which may wait, or end the call by
-  // returning an error.
+  // with all other methods. Reports the bytes read to `pace`, which may sleep to throttle the scan,
+  // or return an error to abort it.
   using Pace = FunctionRef<Status(uint64_t bytes)>;
   virtual Status Verify(Pace pace) const;
-  // Rewrites the log, to get rid of damaged files or old keys. Drops the entries that the durable
-  // `checkpoint` covers, up to `drop_max`, and writes the rest under the current key. Durable on
-  // return, and counts as a mutation. Returns kCorruption if a remaining entry is damaged too.
+  // Rewrites the log, to get rid of damaged files or old encryption keys. Drops the entries covered
+  // by the durable `checkpoint`, but none beyond `drop_max`, and rewrites the rest with the current
+  // key. Durable on return. Must not run concurrently with a mutation. Returns kCorruption if one
+  // of the remaining entries is damaged.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
   // Returns the payload bytes of the entries that are kept in memory.
@@ -95,9 +97,10 @@ class DurableLog : public Storage {
 
   // Reads and checks the whole log into *state, which is empty.
   virtual Status Recover(LogState* state) = 0;
-  // Makes the disk writable again after an error. Recover() follows.
+  // Makes the disk writable again after an error. Recover() is called next.
   virtual Status ResumeDisk() = 0;
-  // Writes a validated batch. `first` and `last` are the log's bounds before it.
+  // Writes a validated batch. `first` and `last` are the log's first and last index before the
+  // batch.
   virtual Status Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                        LogIndex last) = 0;
   virtual Status StoreSnapshot(const SnapshotMeta& meta) = 0;
@@ -109,8 +112,8 @@ class DurableLog : public Storage {
   // Reads the entries in [lo, end), all of which exist, and appends them to *entries.
   virtual Status ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const = 0;
 
-  // RecoverUnsealed calls Recover and decrypts the entries. StoreSealed encrypts them and calls
-  // Store.
+  // RecoverUnsealed calls Recover and decrypts the entries that it reads. StoreSealed encrypts the
+  // batch's entries and then calls Store.
   Status RecoverUnsealed(LogState* state);
   Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                      LogIndex last) KIWI_EXCLUDES(mu_);
@@ -128,8 +131,9 @@ class DurableLog : public Storage {
   // First entry that a failed mutation may have removed. Used only by the mutating thread.
   LogIndex uncertain_from_ = kNoLimit;
 
-  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk
-  // and in state_. Shared while entries are read from the disk, so that the disk matches state_.
+  // Keeps the disk consistent with state_ during reads. Held in shared mode while entries are read
+  // from the disk, and exclusively while existing entries are deleted or replaced on the disk and
+  // in state_. Acquired before mu_.
   mutable SharedMutex rewrite_mu_;
   mutable Mutex mu_;
   LogState state_ KIWI_GUARDED_BY(mu_);

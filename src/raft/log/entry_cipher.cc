@@ -17,8 +17,8 @@ constexpr uint64_t kBytesPerDataKey = uint64_t{1} << 36;
 // (Sealer::next_number).
 constexpr size_t kSealedHeadBytes = 1 + storage::kWrappedKeyBytes + sizeof(uint64_t);
 
-// The AES-GCM associated data of an entry, which keep it from being moved to another index, term or
-// log.
+// The AES-GCM associated data of an entry. It makes decryption fail if the entry is moved to
+// another index, term or log.
 class EntryPosition {
  public:
   EntryPosition(uint64_t disk_id, const Entry& entry, EntryType type)

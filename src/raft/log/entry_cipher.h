@@ -1,7 +1,7 @@
-// Encrypts the payloads of entries on their way to the log's engine (docs/formats.md, "Encrypted
+// Encrypts entry payloads before they reach the log's storage engine (docs/formats.md, "Encrypted
 // entries"). An encrypted entry has the type kSealedEntry and carries its wrapped data key, so
-// engines store, check and copy it like any other. Its authentication tag binds it to its index,
-// term and type, and to the disk id of its log.
+// engines can store, check and copy it like any other entry. The authentication tag binds the
+// payload to the entry's index, term and type, and to the log's disk id.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ class EntrySealer {
 
   const storage::Keyring& keys_;
   std::unique_ptr<storage::Sealer> sealer_;  // null while the current key is "none"
-  uint64_t sealed_bytes_ = 0;                // under the current data key
+  uint64_t sealed_bytes_ = 0;                // bytes encrypted with the current data key
 };
 
 // Not thread-safe. Caches the last data key, so use one object for a run of entries.
@@ -39,8 +39,9 @@ class EntryUnsealer {
   // `keys` must outlive the unsealer.
   explicit EntryUnsealer(const storage::Keyring* keys) : keys_(*keys) {}
 
-  // Replaces a stored entry by its plain form. Returns kConfig if its master key is missing.
-  // Returns kCorruption if it was altered, or if it is not encrypted and the keyring lacks "none".
+  // Replaces a stored entry with its plaintext. Returns kConfig if the entry's master key is not in
+  // the keyring. Returns kCorruption if the entry was altered, or if it is unencrypted and the
+  // keyring does not allow that (has no key "none").
   Status Unseal(uint64_t disk_id, Entry* entry);
 
  private:

@@ -16,8 +16,8 @@ namespace {
 
 constexpr size_t kChecksumOffset = 10;  // in an entry's header
 
-// Returns kSerialization and not kCorruption, because the engine's own checksums would have caught
-// a damaged version byte.
+// Reports an unknown format version. The code is kSerialization rather than kCorruption, because
+// the engine's own checksums would have caught a damaged version byte.
 Status WrongVersion(std::string_view what, uint8_t version) {
   return {StatusCode::kSerialization,
           fmt::format("raft log: {} has format version {}, this release reads {}", what, version,

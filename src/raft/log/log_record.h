@@ -44,8 +44,8 @@ inline constexpr std::string_view kSnapshotKey = "s";
 inline constexpr std::string_view kEntriesBegin = "e";
 inline constexpr std::string_view kEntriesEnd = "f";
 
-// The entry just before the log's first one: the last that was compacted, or replaced by a
-// snapshot.
+// The entry just before the log's first one, that is, the last entry that was compacted away or
+// replaced by a snapshot.
 struct LogBase {
   LogIndex index = 0;
   Term term = 0;
@@ -75,8 +75,8 @@ class EntryHeader {
 
 Result<Entry> DecodeEntry(std::string_view key, std::string_view value);
 
-// WrapRecord adds the version and checksum to the record with this key. UnwrapRecord checks and
-// removes them.
+// WrapRecord prefixes a record's payload with the version and checksum. UnwrapRecord verifies and
+// strips them.
 std::string WrapRecord(std::string_view key, std::string_view payload);
 Result<std::string_view> UnwrapRecord(std::string_view key, std::string_view value);
 Status MalformedRecord(std::string_view key);

@@ -26,32 +26,33 @@ class LogState {
   // whatever its size.
   explicit LogState(uint64_t cache_bytes_max) : cache_bytes_max_(cache_bytes_max) {}
 
-  // Effect of a valid batch on the entries.
+  // Describes how a validated batch changes the log's entries.
   struct Plan {
     size_t skip = 0;  // number of the batch's entries that the snapshot already covers
     bool has_new_entries = false;
-    LogIndex truncate_from = 0;  // entries from here to the old last one are replaced; 0: none
+    LogIndex truncate_from = 0;  // first existing index that the batch replaces; 0: none
   };
 
   // Checks whether the batch may be applied, and fails with the errors of Storage::Write.
   Result<Plan> Check(const LogBatch& batch) const;
   void Apply(const LogBatch& batch, const Plan& plan);
 
-  // Validate the arguments of Storage::CreateSnapshot and Storage::Compact, with their errors.
+  // Validate the arguments of Storage::CreateSnapshot and Storage::Compact, and return the errors
+  // that those methods document.
   Status CheckCreateSnapshot(const SnapshotMeta& meta) const;
   Status CheckCompact(LogIndex index) const;
   void SetSnapshot(const SnapshotMeta& meta) { snapshot_ = meta; }
   void Compact(LogIndex index);
 
-  // Validates a read of [lo, hi), with the errors of LogReader::Entries. On success, *end is the
-  // index after the last entry to return, limited by hi and max_bytes.
+  // Validates a read of [lo, hi), and returns the errors that LogReader::Entries documents. On
+  // success, *end is the index after the last entry to return, limited by hi and max_bytes.
   Status CheckRead(LogIndex lo, LogIndex hi, uint64_t max_bytes, LogIndex* end) const;
   Result<Term> TermAt(LogIndex index) const;
 
   // Returns the index of the oldest cached entry. That is last_index() + 1 if none is cached.
   LogIndex cached_first() const { return last_index_ + 1 - cache_.size(); }
   const Entry& cached(LogIndex index) const { return cache_[index - cached_first()]; }
-  // Payload bytes of the entries in [lo, end) that are not in memory. All of them must be in the
+  // Returns the payload bytes of the uncached entries in [lo, end). The whole range must be in the
   // log.
   uint64_t BytesBelowCache(LogIndex lo, LogIndex end) const;
 
@@ -79,11 +80,12 @@ class LogState {
   // Decodes `value` into the field that `key` names (log_record.h), which must not be kBaseKey.
   // Returns kCorruption if it does not decode.
   Status SetRecord(std::string_view key, std::string_view value);
-  // Decrypts and appends an entry from the disk. Returns kCorruption if it does not follow the last
-  // one, or the error from decrypting it.
+  // Decrypts and appends an entry that was read from the disk. Returns kCorruption if it does not
+  // directly follow the last entry. Decryption errors are passed on.
   Status AppendStored(Entry entry);
   void DropEntries(LogIndex from);  // Drops `from` and all later entries.
-  // Checks that the records agree with each other and with the entries.
+  // Checks that the stored records (hard state, snapshot and so on) agree with each other and with
+  // the entries.
   Status CheckRecovered() const;
 
  private:
@@ -104,7 +106,7 @@ class LogState {
   Term base_term_ = 0;
   LogIndex last_index_ = 0;
   std::deque<TermRun> term_runs_;  // ascending; a run ends where the next one begins
-  std::deque<uint32_t> sizes_;     // payload bytes of first_index..last_index
+  std::deque<uint32_t> sizes_;     // payload size of each entry, first_index..last_index
   uint64_t size_bytes_ = 0;        // sum of sizes_
   std::deque<LogIndex> conf_changes_;
   std::deque<Entry> cache_;  // the newest entries; ends with last_index

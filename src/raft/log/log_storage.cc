@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A batch that has grown beyond this is freed after use.
+// batch_ is freed after use instead of being reused if it has grown beyond this size.
 constexpr size_t kBatchBytesKept = size_t{4} << 20;
 
 }  // namespace

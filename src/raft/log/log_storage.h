@@ -1,5 +1,5 @@
-// The durable Raft log on a storage backend of its own (RocksDB, LevelDB or memory). Each Write()
-// is one backend batch.
+// Stores the durable Raft log in a dedicated storage backend (RocksDB, LevelDB or memory). Each
+// Write() is one backend batch.
 #pragma once
 
 #include <cstdint>
@@ -22,9 +22,9 @@ struct LogStorageOptions {
 
 class LogStorage final : public DurableLog {
  public:
-  // Opens the log, and checks every entry: checksums, contiguity, terms, and that no entry is
-  // missing that the hard state or the snapshot requires. kCorruption names the index or the key.
-  // The backend must hold nothing else, and must outlive the log.
+  // Opens the log, and verifies the checksums, contiguity and terms of all entries. Also checks
+  // that the log has every entry required by the hard state and the snapshot. A kCorruption error
+  // names the bad index or key. The backend must hold nothing else, and must outlive the log.
   static Result<std::unique_ptr<LogStorage>> Open(storage::Backend* backend,
                                                   const LogStorageOptions& options = {});
   // Opens and checks the log like the other overload, but takes ownership of the backend.

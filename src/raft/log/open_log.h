@@ -14,15 +14,15 @@ struct OpenLogOptions {
   // backend.name selects the engine: "segments", or the name of a storage backend.
   storage::BackendOptions backend;
   uint64_t cache_bytes = uint64_t{16} << 20;    // payload bytes of the newest entries in memory
-  uint64_t segment_bytes = uint64_t{16} << 20;  // size of a file of the engine `segments`
-  // Set if the folder has held a log before. The engine `segments` then returns kCorruption instead
-  // of creating a new one.
+  uint64_t segment_bytes = uint64_t{16} << 20;  // segment file size (`segments` engine only)
+  // Set this if the folder has held a log before. If that log is missing, the `segments` engine
+  // then returns kCorruption instead of creating a new one.
   bool must_exist = false;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
-// Creates the folder if it is missing. Returns kConfig if there is no such engine, or if the folder
-// holds the log of another engine. Other errors come from SegmentLog::Open and
+// Opens the log, creating its folder if necessary. Returns kConfig if the engine name is unknown,
+// or if the folder holds another engine's log. Other errors come from SegmentLog::Open and
 // storage::OpenBackend.
 Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options);
 

@@ -156,7 +156,7 @@ Result<bool> FrameReader::Next() {
 
 template <typename Fits>
 Result<uint64_t> FrameReader::FindHead(const Fits& fits) {
-  // A head may span two sectors, so search runs of consecutive valid sectors.
+  // A frame head may span two sectors, so search whole runs of consecutive valid sectors.
   std::string run;
   uint64_t run_begin = end_;
   const auto search = [&]() -> uint64_t {

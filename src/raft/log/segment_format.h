@@ -1,9 +1,8 @@
-// Format of the log's segments (docs/formats.md), and the code that finds and reads entries in
-// them.
+// The format of log segments (docs/formats.md), and the code that finds and reads entries in them.
 //
-// A segment is a file with one stream of bytes (storage/fs/sectors.h). Copies of a header fill the
-// first block, and frames follow. A frame is one atomic mutation of the log: a head, then items,
-// which are the keys and values of log_record.h.
+// A segment is a file that holds one byte stream (storage/fs/sectors.h). Its first block is filled
+// with copies of the segment header, and frames follow. A frame is one atomic mutation of the log.
+// It consists of a head followed by items, which are the key-value pairs defined in log_record.h.
 #pragma once
 
 #include <cstdint>
@@ -26,15 +25,15 @@ inline constexpr uint64_t kFramesBegin = storage::kBlockContentBytes;
 inline constexpr char kSegmentSuffix[] = ".segment";
 
 struct SegmentHeader {
-  uint64_t number = 0;        // orders the segments
-  uint64_t epoch = 0;         // random; distinguishes this use of the file from earlier ones
+  uint64_t number = 0;        // sequence number of the segment
+  uint64_t epoch = 0;         // random; tells this segment from old contents of a recycled file
   uint64_t previous = 0;      // number of the preceding segment; 0 if none is needed
   uint64_t previous_end = 0;  // end position of the preceding segment
   // The log's last entry when the segment was begun.
   LogIndex last_index = 0;
   Term last_term = 0;
   uint64_t file_bytes = 0;  // file size when the segment was begun; 0: unknown
-  bool sealed = false;      // A later segment is durable, so this one cannot be the newest.
+  bool sealed = false;      // Set once a later segment is durable, so this one is not the newest.
   bool operator==(const SegmentHeader&) const = default;
 
   uint32_t mark() const { return static_cast<uint32_t>(epoch); }
@@ -53,7 +52,8 @@ struct Segment {
 };
 using SegmentRef = std::shared_ptr<const Segment>;
 
-// Replaces the first block of the file. A crash leaves each copy of the header old or new.
+// Rewrites the header copies in the file's first block. After a crash, each copy is either entirely
+// old or entirely new.
 Status WriteSegmentHeader(const std::shared_ptr<storage::BlockFile>& file,
                           const SegmentHeader& header, bool sync);
 // Returns kCorruption if the file is shorter than its header says.
@@ -74,8 +74,9 @@ struct FrameHead {
   uint8_t flags = 0;
 
   bool Has(Flag flag) const { return (flags & flag) != 0; }
-  // True if all older segments were durable when this frame was written: its flag says so, part of
-  // its own segment was durable, or it was synced (a sync covers older segments first).
+  // Returns true if all older segments were durable when this frame was written. Any of three facts
+  // proves this: the frame has kOlderDurable, part of its own segment was already durable, or the
+  // frame was synced (a sync covers older segments first).
   bool ProvesOlderDurable() const { return Has(kOlderDurable) || durable > 0 || !Has(kUnsynced); }
 };
 
@@ -89,23 +90,23 @@ void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
 // Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);
 
-// Reads the frames of a segment in order. At the end of the complete frames, it distinguishes a
-// torn write from damage. Not thread-safe.
+// Reads the frames of a segment in order. Where the complete frames end, it determines whether the
+// cause is a torn write or damage. Not thread-safe.
 class FrameReader {
  public:
   // `position` must be the start of a frame. Reads the file in pieces of about `window_bytes`.
   FrameReader(SegmentRef segment, uint64_t position, size_t window_bytes);
 
-  // Returns false if no complete frame follows, possibly because of a torn write. Returns
-  // kCorruption with file and offset for a damaged sector.
+  // Advances to the next frame. Returns false if no complete frame follows, possibly because of a
+  // torn write. If a sector is damaged, returns kCorruption with the file name and offset.
   Result<bool> Next();
   const FrameHead& head() const { return head_; }
   const std::string& items() const { return items_; }
-  uint64_t begin() const { return begin_; }  // of the current frame
+  uint64_t begin() const { return begin_; }  // start position of the current frame
   uint64_t end() const { return end_; }
 
-  // Call after Next() returned false. Returns kCorruption if a later frame proves that data at or
-  // after end() had been durable, so that the gap is damage and not a torn write.
+  // Call after Next() has returned false. Returns kCorruption if a later frame proves that data at
+  // or after end() had been durable, which means that the gap is damage and not a torn write.
   Status CheckNothingFollows();
 
   // Returns true if any frame of the segment, complete or not, proves that all older segments were
@@ -117,7 +118,8 @@ class FrameReader {
 
  private:
   Status SectorDamage() const;
-  // Scans from end() on, across any gaps, for a frame head that `fits`. Returns its position, or 0.
+  // Scans forward from end(), across any gaps, for a frame head for which `fits` returns true.
+  // Returns its position, or 0 if there is none.
   template <typename Fits>
   Result<uint64_t> FindHead(const Fits& fits);
 
@@ -130,8 +132,9 @@ class FrameReader {
   uint64_t end_;
 };
 
-// A range of frames in one segment. It holds the entries from `first` up to, but excluding, the
-// next region's `first`. Any later entries in these frames have been truncated.
+// A run of consecutive frames in one segment. It holds the entries from `first` up to, but
+// excluding, the next region's `first`. If its frames contain entries beyond that, those have since
+// been truncated from the log.
 struct LogRegion {
   LogIndex first = 0;
   SegmentRef segment;
@@ -139,8 +142,9 @@ struct LogRegion {
   uint64_t end = 0;
 };
 
-// Locates the log's entries in its segments. Consecutive frames are joined into regions of about
-// 64 KB, which keeps the table small and each read contiguous. Guarded by its owner's lock.
+// An index from log entries to their positions in the segments. Consecutive frames are merged into
+// regions of about 64 KB, which keeps the index small and each read contiguous. Guarded by its
+// owner's lock.
 class EntryPlaces {
  public:
   // Adds a frame whose entries start at `first`, right after the last known entry.
@@ -156,7 +160,8 @@ class EntryPlaces {
 
  private:
   std::deque<LogRegion> regions_;
-  bool cut_ = false;  // The last region ends with replaced entries.
+  // Set by Truncate, so that Add starts a new region instead of extending the last.
+  bool cut_ = false;
 };
 
 uint64_t EntryItemBytes(const Entry& entry);

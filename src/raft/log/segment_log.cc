@@ -12,9 +12,10 @@
 namespace kiwi::raft {
 namespace {
 
-// Number of attempts to read entries, because a block may look damaged while it is being rewritten.
+// How many times a failed read of entries is attempted. A block may look damaged while it is being
+// rewritten.
 constexpr int kReadTries = 20;
-// Once this many full segments are unsynced, the next write syncs them itself.
+// Once this many full segments are waiting for a background sync, the next write syncs them itself.
 constexpr size_t kFullMax = 4;
 constexpr int kVerifyTries = 3;
 constexpr size_t kVerifyWindowBytes = size_t{256} << 10;
@@ -77,7 +78,7 @@ Status SegmentLog::Sync() {
 
 Status SegmentLog::ReleaseAllSpace() {
   pool_.Trim();
-  (void)pool_.Settle();  // The log works without a spare file.
+  (void)pool_.Settle();  // Ignore errors: the log also works without a spare file.
   return {};
 }
 
@@ -244,7 +245,7 @@ Status SegmentLog::BeginSegment(uint64_t frame_bytes, uint8_t unsynced) {
   writer_ = next;
   if (old->synced()) return {};
   full_.push_back(old);
-  pool_.SyncSoon(old);  // In the background, so that no write waits for it.
+  pool_.SyncSoon(old);  // Sync the old segment in the background, so that no write waits.
   return {};
 }
 

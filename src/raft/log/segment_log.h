@@ -1,16 +1,16 @@
-// The default engine of the log: fixed-size segment files that are recycled and overwritten in
-// place (segment_format.h). The files' disk blocks are already allocated and written, so a synced
-// Write() is a single write to the file, without a metadata change, a second log or background
-// compaction.
+// The default log engine: fixed-size segment files that are recycled and overwritten in place
+// (segment_format.h). The files' disk blocks are already allocated and written, so a synced Write()
+// is a single write to the file. It needs no metadata update, no separate write-ahead log and no
+// background compaction.
 //
-// Each mutation is one frame, which is either complete or counts as never written. Each segment
-// starts with all records (hard state, membership and so on), so older segments are needed only for
+// Each mutation is one frame; an incomplete frame counts as never written. Each segment starts with
+// a copy of all records (hard state, membership and so on), so older segments are needed only for
 // their entries.
 //
-// Open and Resume copy all segments that may not be durable into a new one. So nothing is ever
-// appended after a torn write, and nothing is trusted that may be only in the page cache. If the
-// disk is too full for the copy, the log opens as failed: it can be read, and accepts writes after
-// a Resume().
+// Open and Resume copy all segments that may not be durable into a new segment. As a result, the
+// log never appends after a torn write, and never relies on data that may exist only in the page
+// cache. If the disk is too full for the copy, the log opens in a failed state: it can be read, but
+// accepts writes only after a Resume().
 #pragma once
 
 #include <cstdint>
@@ -36,12 +36,13 @@ inline constexpr char kSegmentsEngine[] = "segments";
 
 struct SegmentLogOptions {
   std::string path;  // the folder; it must exist
-  // Compaction frees whole segments only. A larger frame gets a segment of its own size.
+  // Size of a segment file. Compaction frees only whole segments. A frame that exceeds this size
+  // gets a larger segment that fits it.
   uint64_t segment_bytes = uint64_t{16} << 20;
   uint64_t cache_bytes = uint64_t{16} << 20;  // as in LogStorageOptions
   // Not owned; must outlive the log. Null: the operating system's files.
   storage::FaultInjectionFs* fault_fs = nullptr;
-  bool must_exist = false;  // A folder without any segment counts as damaged.
+  bool must_exist = false;  // If true, a folder without segments counts as damaged.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
@@ -97,16 +98,17 @@ class SegmentLog final : public DurableLog {
                      storage::SectorWriter* writer, EntryPlaces* places) const;
   Status ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                       const SegmentFile& file);
-  // Syncs the frames in `writer` and the header of `next`, and makes `next` the newest segment.
-  // Keeps the oldest `kept` segments before it, and returns the others.
+  // Syncs the frames in `writer` and the header of `next`, and makes `next` the newest segment. Of
+  // the existing segments, the oldest `kept` stay in the log; the others are removed from it and
+  // returned.
   Result<std::vector<SegmentRef>> Publish(size_t kept, const SegmentRef& next,
                                           const std::shared_ptr<storage::SectorWriter>& writer,
                                           EntryPlaces places);
-  // Sets SegmentHeader::sealed in the second-newest segment, so that a loss of the newest one can
-  // be detected.
+  // Sets SegmentHeader::sealed in the second-newest segment, so that recovery can tell if the
+  // newest segment has gone missing.
   Status SealPrevious(bool sync);
-  // Checks the segment up to position `end`. Opens its file again by name, to notice a deleted or
-  // replaced one.
+  // Verifies the segment up to position `end`. Reopens the file by name, in order to notice if it
+  // was deleted or replaced.
   Status VerifySegment(const Segment& segment, uint64_t end, Pace pace) const;
 
   // Writes records_ and the entries of `batch` (which may be null) as one frame.
@@ -115,7 +117,8 @@ class SegmentLog final : public DurableLog {
                      bool sync);
   // Syncs the writers in order.
   Status SyncAll(const Writers& writers);
-  // `unsynced` is the FrameHead::kUnsynced bit of the frame that needs the space.
+  // Switches to a new segment with room for a frame of `frame_bytes`. `unsynced` is that frame's
+  // FrameHead::kUnsynced bit.
   Status BeginSegment(uint64_t frame_bytes, uint8_t unsynced);
   template <typename Record>
   void AddRecord(std::string_view key, const Record& record);
@@ -131,19 +134,20 @@ class SegmentLog final : public DurableLog {
   SegmentPool pool_;
   storage::IoMeter meter_;
 
-  // Oldest first; the last one is being written. The mutating thread changes the list under
-  // places_mu_, and only other threads need that lock to read it.
+  // The log's segments, oldest first; the last one is being written. Only the mutating thread
+  // changes the list, and it holds places_mu_ to do so. Other threads need that lock to read the
+  // list; the mutating thread does not.
   std::deque<SegmentRef> segments_;
 
   // Used only by the mutating thread.
-  bool seal_due_ = false;     // SealPrevious must follow once the newest segment is durable.
+  bool seal_due_ = false;     // Call SealPrevious once the newest segment is durable.
   std::string records_;       // the next frame's items, except for entries
   uint64_t frame_begin_ = 0;  // position of the last frame
 
   mutable Mutex places_mu_;
   EntryPlaces places_ KIWI_GUARDED_BY(places_mu_);
   std::shared_ptr<storage::SectorWriter> writer_ KIWI_GUARDED_BY(places_mu_);
-  // The writers of full segments whose last writes may not be durable, oldest first. They are
+  // Writers for full segments whose last writes may not be durable yet, oldest first. They are
   // synced before writer_.
   Writers full_ KIWI_GUARDED_BY(places_mu_);
   uint64_t segment_bytes_ KIWI_GUARDED_BY(places_mu_) = 0;  // total size of segments_

@@ -14,7 +14,8 @@
 namespace kiwi::raft {
 namespace {
 
-// If Take is called more often than once in this interval, there is no time to zero new files.
+// If two calls of Take are less than this far apart, the log is growing too quickly for new files
+// to be zeroed.
 constexpr int64_t kQuickNs = 2'000'000'000;
 
 Status EmptyFirstBlock(storage::BlockFile* file) {

@@ -37,20 +37,20 @@ class SegmentPool {
   SegmentPool& operator=(const SegmentPool&) = delete;
 
   // A new pool is stopped. Stop() waits for the background thread and forgets all files, so that
-  // the folder can be read. Start() resumes with the files in `free`, and numbers new files above
-  // `last_number`.
+  // recovery can scan the folder. Start() resumes with the files in `free`, and gives new files
+  // numbers above `last_number`.
   void Stop();
   void Start(std::vector<SegmentFile> free, uint64_t last_number);
   // Returns a file of at least this size: a free one if possible, and otherwise a new one.
   Result<SegmentFile> Take(uint64_t bytes);
-  // Creates a file of at least this size, and leaves the free ones alone.
+  // Creates a new file of at least this size, even if free files are available.
   Result<SegmentFile> TakeNew(uint64_t bytes);
   // Takes back a file that the log does not need. Its first block is emptied in the background.
   void Give(SegmentFile file);
-  // Syncs a segment that is full, in the background.
+  // Syncs a full segment in the background.
   void SyncSoon(std::shared_ptr<storage::SectorWriter> full);
-  // Removes surplus free files. Call after each compaction. Keeps one file more than were taken in
-  // the busier of the last two intervals between calls.
+  // Removes surplus free files. Call after each compaction. The pool keeps N + 1 files, where N is
+  // the number of files taken in the busier of the last two intervals between calls.
   void Shrink();
   // Removes all free files but one.
   void Trim();
@@ -78,9 +78,9 @@ class SegmentPool {
   std::deque<SegmentFile> free_ KIWI_GUARDED_BY(mu_);
   std::deque<SegmentFile> returned_ KIWI_GUARDED_BY(mu_);  // first block not yet emptied
   std::deque<std::shared_ptr<storage::SectorWriter>> unsynced_ KIWI_GUARDED_BY(mu_);
-  uint64_t last_number_ KIWI_GUARDED_BY(mu_) = 0;  // in the newest file's name
-  size_t taken_ KIWI_GUARDED_BY(mu_) = 0;          // since the last Shrink
-  size_t taken_before_ KIWI_GUARDED_BY(mu_) = 0;   // between the last two Shrinks
+  uint64_t last_number_ KIWI_GUARDED_BY(mu_) = 0;  // number in the newest file's name
+  size_t taken_ KIWI_GUARDED_BY(mu_) = 0;          // files taken since the last Shrink
+  size_t taken_before_ KIWI_GUARDED_BY(mu_) = 0;   // files taken between the last two Shrinks
   size_t surplus_ KIWI_GUARDED_BY(mu_) = 0;        // free files to remove
   bool stopped_ KIWI_GUARDED_BY(mu_) = true;
   bool busy_ KIWI_GUARDED_BY(mu_) = false;

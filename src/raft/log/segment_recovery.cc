@@ -76,8 +76,8 @@ Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frame
     return frames->Damage(0, fmt::format("entries {} to {} are missing before this segment",
                                          state_->last_index() + 1, header.last_index));
   }
-  // Truncate the log to header.last_index, because a segment from SegmentLog::Rewrite holds copies
-  // of the later entries, or omits them if they were truncated.
+  // Truncate the log to header.last_index. If this segment was created by SegmentLog::Rewrite, it
+  // holds its own copies of any later entries that are still part of the log.
   if (header.last_index < state_->base_index()) {
     state_->Restore(header.last_index, header.last_term);
     places_->Clear();
@@ -125,9 +125,9 @@ Status SegmentReplay::AddEntry(const Entry& entry) {
   if (frame_first_ == 0) {
     frame_first_ = entry.index;
     if (entry.index <= state_->base_index()) {
-      // This entry overwrote entries of a segment that has since been compacted. Restart the log
-      // just before it. The base term is unknown, but Finish sets the base from the last LogBase
-      // record.
+      // This entry overwrote entries in a segment that has since been compacted, so restart the log
+      // just before this entry. The base term is unknown for now; Finish sets the base from the
+      // last LogBase record.
       state_->Restore(entry.index - 1, 0);
       places_->Clear();
     } else if (entry.index <= state_->last_index()) {
@@ -207,8 +207,8 @@ struct SegmentLog::Found {
   uint64_t last_file = 0;           // highest number in a file's name
   uint64_t last_number = 0;         // highest number of a segment
 
-  // Drops the segments from `from` on. Returns false, and drops nothing, if one of them proves that
-  // all older ones were durable.
+  // Drops the segments at and after position `from` in `chain`. Returns false, and drops nothing,
+  // if one of them proves that all older segments were durable.
   Result<bool> DropUnsyncedFrom(size_t from);
 };
 
@@ -260,9 +260,9 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
     const uint64_t wanted = found.chain.empty() ? number : found.chain.front()->header.previous;
     bool belongs = number == wanted;
     if (number < wanted) {
-      // The chain's predecessor is missing. Either it was compacted, and the chain is complete, or
-      // it was lost in a power failure before any sync. In the second case, drop the unsynced chain
-      // and begin a new one with this segment.
+      // The predecessor of the chain's oldest segment is missing. Either it was compacted away, and
+      // the chain is complete, or it was lost in a power failure before any sync. In the second
+      // case, drop the unsynced chain and begin a new chain with this segment.
       KIWI_ASSIGN_OR_RETURN(belongs, found.DropUnsyncedFrom(0));
     }
     if (belongs) {
@@ -301,8 +301,8 @@ Status SegmentLog::ReadOnly(LogState* state) {
 
 Status SegmentLog::ReadFolder(LogState* state) {
   pool_.Stop();
-  // Sync the folder before any spare file gets entries: an interrupted BlockFolder::Create may have
-  // left one whose name is not durable.
+  // Sync the folder before writing entries to any spare file: an interrupted BlockFolder::Create
+  // may have left a file whose directory entry is not durable.
   KIWI_RETURN_IF_ERROR(folder_->Sync());
   KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
   const bool resumes = !segments_.empty();
@@ -417,7 +417,8 @@ Status SegmentLog::StoreAnew(const LogState& state, const std::vector<Entry>& en
   uint64_t content = kFramesBegin + FrameHead::kBytes + StateItems(state).size();
   for (const Entry& entry : entries) content += FrameHead::kBytes + EntryItemBytes(entry);
   const Result<SegmentFile> file = pool_.TakeNew(storage::FileBytes(content));
-  // Nothing has changed yet, so the log continues in its current files.
+  // Running out of space here is not a failure of the log: nothing has changed yet, so it continues
+  // in its current files.
   if (file.status().code() == StatusCode::kNoSpace) return file.status();
   KIWI_RETURN_IF_ERROR(
       failure_.Record(file.ok() ? ReplaceFiles(state, entries, *file) : file.status()));
@@ -425,7 +426,8 @@ Status SegmentLog::StoreAnew(const LogState& state, const std::vector<Entry>& en
   return {};
 }
 
-// Reuses no old file, not even a free one, because it may be deleted, truncated or unreadable.
+// Rewrites the log into `file`. No old file is reused, not even a free one, because it may have
+// been deleted or truncated, or be unreadable.
 Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                                 const SegmentFile& file) {
   pool_.Stop();
@@ -450,7 +452,9 @@ Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>&
   KIWI_RETURN_IF_ERROR(Publish(0, next, writer, std::move(places)).status());
   for (const std::string& name : old_files) KIWI_RETURN_IF_ERROR(folder_->Remove(name));
   KIWI_RETURN_IF_ERROR(folder_->Sync());
-  pool_.Start({}, 0);  // Starts last, because a spare file may need the old files' space.
+  // Restart the pool last, because a new spare file may need the disk space that the old files
+  // used.
+  pool_.Start({}, 0);
   return {};
 }
 

@@ -12,16 +12,17 @@
 
 namespace kiwi::raft {
 
-// Rebuilds the log's state and the places of its entries from its segments, oldest first.
+// Replays the log's segments, oldest first, to rebuild its state and the index of entry positions.
 class SegmentReplay {
  public:
   // `state` and `places` must be empty.
   SegmentReplay(LogState* state, EntryPlaces* places) : state_(state), places_(places) {}
 
   // Replays one segment. `end` is its end position according to the next segment's header, or
-  // nullopt for the newest one, whose last write may be torn. Returns kCorruption with file and
-  // offset. If ended_early() is then true, the segment may have lost its unsynced end in a power
-  // failure. That counts as damage only if a later segment proves that the end was durable.
+  // nullopt for the newest segment, whose last write may be torn. On damage, returns kCorruption
+  // with the file name and offset. If ended_early() is true after that error, the segment may
+  // merely have lost its unsynced tail in a power failure. That counts as damage only if a later
+  // segment proves that the tail was durable.
   Status Add(const SegmentRef& segment, std::optional<uint64_t> end);
   // Drops compacted entries, and checks that nothing is missing. Call after the last Add.
   Status Finish();

@@ -42,8 +42,8 @@ class ApplyBudget {
   uint64_t since_ = 0;
 };
 
-// Fails this node's own proposals in a skipped entry with kUnknown. Forwarded proposals are only
-// released, because the nodes that forwarded them answer their clients.
+// Fails this node's own proposals in a skipped entry with kUnknown. Proposals that were forwarded
+// from other nodes are only released, because those nodes answer their own clients.
 void AbandonProposals(const Committed& committed) {
   if (!committed.own) return;
   for (Proposal* const proposal : committed.own->proposals)
@@ -119,8 +119,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   if (entry.index < next) return true;  // Covered by a snapshot.
   const bool was_allowed = may_apply();
   if (entry.index > tracker_.seen()) Track(entry);
-  // For a membership change, use the result of may_apply() from before Track, so that a membership
-  // change that removes this node still counts as applied.
+  // For a membership change, use the value that may_apply() had before Track. Otherwise a change
+  // that removes this node would not count as applied.
   const bool allowed = entry.type == EntryType::kConfChange ? was_allowed : may_apply();
   if (!allowed || entry.index != next) [[unlikely]] {
     AbandonProposals(committed);
@@ -130,8 +130,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
       !ApplyCommands(committed, may_block)) {
     return false;
   }
-  // This entry skips a poison record. Request a checkpoint, or every restart would have to scan the
-  // log ahead for it.
+  // If this entry tells the nodes to skip a poison record, request a checkpoint. Without one, every
+  // restart would have to scan ahead in the log to find this entry.
   if (entry.index == tracker_.poison_skip_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
@@ -283,8 +283,8 @@ void ApplyScheduler::LookForDueWork() {
 
 void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
   (void)parts_.checkpoints->Request();
-  // A thread that holds the lock may be past its last CheckpointDue call, so a worker must check
-  // again.
+  // If this thread cannot begin the checkpoint, ask a worker to. The current lock holder cannot be
+  // relied on, because it may already have made its last CheckpointDue call.
   if (may_block == MayBlock::kNo || !mu_.TryLock()) return parts_.schedule_worker();
   MaybeBeginCheckpoint(MayBlock::kYes);
   mu_.Unlock();
@@ -294,8 +294,8 @@ void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
 Status ApplyScheduler::WaitCheckpoint(const std::atomic<bool>& given_up) {
   const uint64_t number = parts_.checkpoints->Request();
   for (;;) {
-    // This may be the only worker, so it finishes a half-applied entry and begins the checkpoint
-    // itself.
+    // Do the applier's work here (finish any half-applied entry and begin the checkpoint), because
+    // this thread may be the only worker.
     ApplyCommitted(MayBlock::kYes);
     if (const std::optional<Status> result = parts_.checkpoints->Await(number, given_up))
       return *result;

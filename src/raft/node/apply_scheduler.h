@@ -1,10 +1,11 @@
-// Applies committed entries in order, and begins checkpoints between them.
+// Applies committed entries in order, and starts checkpoints between entries.
 //
-// The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that
-// must not block applies only fast entries and leaves the others to a worker.
+// The applier has no thread of its own; it runs on whichever thread holds its lock. Any thread may
+// take the lock for a bounded time. A thread that must not block applies only fast entries, and
+// leaves the rest to a worker.
 //
-// While the PoisonTracker forbids applying, the scheduler passes over committed entries without
-// executing their commands. Once applying is allowed again, it rereads those entries from the log.
+// While the PoisonTracker forbids applying, the scheduler skips committed entries without executing
+// their commands. Once applying is allowed again, it rereads those entries from the log.
 #pragma once
 
 #include <atomic>
@@ -27,7 +28,7 @@
 
 namespace kiwi::raft {
 
-// Thread-safe. Its lock is taken before the driver's and the proposer's.
+// Thread-safe. Lock order: this class's lock comes before those of RaftDriver and Proposer.
 class ApplyScheduler {
  public:
   // The objects pointed to must outlive the scheduler.
@@ -58,8 +59,8 @@ class ApplyScheduler {
 
   // Begins a checkpoint as soon as possible, and returns at once.
   void RequestCheckpoint(MayBlock may_block = MayBlock::kYes) KIWI_EXCLUDES(mu_);
-  // Waits for the result of a checkpoint that begins after this call. Returns kAborted soon after
-  // `given_up` is set or the node stops; the checkpoint itself continues.
+  // Requests a new checkpoint and waits for its result. Returns kAborted soon after `given_up` is
+  // set or the node stops; only the wait is abandoned, not the checkpoint.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
   // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark
@@ -88,8 +89,8 @@ class ApplyScheduler {
 
   const NodeOptions& options_;
   const Parts parts_;
-  // Set by a thread that wants entries applied. If another thread holds mu_, that thread checks
-  // this after unlocking.
+  // Set by a thread that wants entries applied. If another thread holds mu_ at the time, the holder
+  // checks this flag after unlocking.
   std::atomic<bool> apply_wanted_{false};
   metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Written only under mu_.
 

@@ -37,8 +37,9 @@ double CheckpointPacer::progress() const {
   return static_cast<double>(saved_bytes_) / static_cast<double>(state_bytes_);
 }
 
-// Returns how much the log may grow during this checkpoint. That growth stays in the log
-// afterwards, so it is limited to half of the capacity, which leaves room for the next checkpoint.
+// Returns how much the log may grow during this checkpoint. The new entries stay in the log after
+// the checkpoint, so their size is limited to half of the capacity, which leaves room for the next
+// checkpoint.
 double CheckpointPacer::headroom() const {
   const uint64_t free_bytes = log_bytes_max_ - std::min(log_bytes_begin_, log_bytes_max_);
   return static_cast<double>(std::min(free_bytes, log_bytes_max_ / 2));
@@ -48,10 +49,10 @@ double CheckpointPacer::headroom() const {
 
 namespace {
 
-// The pause after a failed checkpoint is this many times the duration of that checkpoint.
+// After a failed checkpoint, back off for this many times as long as the attempt took.
 constexpr int64_t kBackoffFactor = 10;
-// The log's size limit is at least this many times the growth that makes a checkpoint due, whatever
-// log_max_bytes says.
+// The log's size limit is at least this multiple of the log growth that triggers a checkpoint, even
+// if log_max_bytes is lower.
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
 
@@ -83,8 +84,8 @@ void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
   policy_ = policy;
   due_bytes_ = 0;
   UpdateThresholds();
-  // A lower limit may leave the log nearly full of entries that were kept for a peer. Only a
-  // checkpoint removes them.
+  // If the new limit is lower, the log may now be nearly full of entries that were retained for a
+  // lagging peer. Only a checkpoint removes them.
   if (log_crowded()) requested_ = true;
 }
 
@@ -96,8 +97,8 @@ void CheckpointScheduler::UpdateThresholds() {
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
   due += due / 16 * (options_.core.id % 4);
-  // Include the previous threshold, so that the limit falls one checkpoint late. Otherwise a
-  // shrinking state could make the log full at once.
+  // Take the previous threshold into account too, so that the limit drops only one checkpoint
+  // later. Otherwise, when the state shrinks, the log could suddenly be over its limit.
   log_bytes_max_.store(
       std::max(policy_.log_max_bytes, kLogPerCheckpoint * std::max(due, due_bytes_)));
   due_bytes_ = due;
@@ -117,17 +118,17 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
   // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied
   // since the last one.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
-  // Unless the log is half full, wait until a large value has arrived completely. Otherwise its
-  // first pieces would be written by two checkpoints.
+  // If a large value is still arriving in chunks, postpone the checkpoint unless the log is more
+  // than half full. Otherwise two checkpoints would both have to write the first chunks.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&
-         retry_ns_ == 0;  // After a failure, RetryFailed decides.
+         retry_ns_ == 0;  // After a failure, only RetryFailed triggers the next attempt.
 }
 
 bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
   if (may_block == MayBlock::kNo) {
-    // Hold mu_ across BeginCheckpoint, which may decline, so that a concurrent Request returns the
-    // right number.
+    // Hold mu_ across BeginCheckpoint, so that a concurrent Request returns the right sequence
+    // number whether or not BeginCheckpoint declines.
     MutexLock lock(mu_);
     if (!machine_->BeginCheckpoint(meta, may_block)) return false;
     Count();
@@ -202,7 +203,8 @@ void CheckpointScheduler::Thread() {
     }
     failed_.store(IsFailure(status));
     Done(meta.index, status, clock_->MonotonicNs() - start_ns);
-    // A full log takes no writes, so nothing else would make the applier call Due again.
+    // If the log is still full, run the applier so that it calls Due again. Nothing else would,
+    // because a full log accepts no writes.
     if (status.ok() && log_full()) callbacks_.schedule_apply();
   }
 }
@@ -227,8 +229,8 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
   return status;
 }
 
-// Sets the size up to which writers may fill the log. Wakes them and returns true if they had
-// reached the old limit.
+// Sets the size up to which writers may fill the log. If the log had reached the old limit, wakes
+// the writers and returns true.
 bool CheckpointScheduler::AllowLogBytes(uint64_t bytes) {
   const uint64_t previous = log_bytes_allowed_.exchange(bytes);
   if (log_bytes_.load() < previous) return false;

@@ -1,9 +1,9 @@
 // Decides when a checkpoint of the state machine is due, and writes it on a background thread, so
-// that the log stays short. Also limits how far the log may grow meanwhile.
+// that the log stays short. Also limits how far the log may grow while a checkpoint is running.
 //
-// The applier calls Due and Begin between two entries. Begin freezes the state, and the thread
-// writes it while further entries are applied. Any thread may call the other methods. `mu_` is
-// never held during I/O.
+// The applier calls Due and Begin between two entries. Begin freezes the state, and the background
+// thread writes it while further entries are applied. Any thread may call the other methods. `mu_`
+// is never held during I/O.
 #pragma once
 
 #include <algorithm>
@@ -27,17 +27,18 @@ namespace kiwi::raft {
 // Balances a running checkpoint against the growth of the log, which cannot shrink until the
 // checkpoint is done.
 //
-// During a checkpoint the log may grow by a share of its capacity, the headroom. The checkpoint
-// aims to finish before a quarter of the headroom is used, and pauses only while it is ahead of
-// this goal. Writers may use half of the headroom at once, and the other half in proportion to the
-// checkpoint's progress. So if the disk cannot keep up, they slow down instead of stopping.
+// During a checkpoint, the log may grow by a part of its capacity, called the headroom. The
+// checkpoint aims to finish before a quarter of the headroom is used, and pauses only while it is
+// ahead of that schedule. Writers may use half of the headroom immediately; the other half is
+// released in proportion to the checkpoint's progress. So if the disk cannot keep up, writers slow
+// down instead of stopping.
 //
-// Not thread-safe. Reads no clock.
+// Not thread-safe. The caller passes in the current time.
 
 class CheckpointPacer {
  public:
-  // `state_bytes` estimates the checkpoint's size. The other arguments describe the moment at which
-  // it begins.
+  // `state_bytes` is an estimate of the checkpoint's size. The other arguments are the values at
+  // the start of the checkpoint.
   CheckpointPacer(uint64_t state_bytes, uint64_t log_bytes, uint64_t log_bytes_max, int64_t now_ns)
       : state_bytes_(state_bytes),
         log_bytes_max_(log_bytes_max),
@@ -88,9 +89,9 @@ class CheckpointScheduler {
   struct Callbacks {
     // Waits until the log is durable up to the index of the checkpoint about to be written.
     std::function<void(LogIndex)> sync_log;
-    // Reports a durable checkpoint. An error fails the checkpoint.
+    // Called when a checkpoint is durable. Returning an error makes the checkpoint count as failed.
     std::function<Status(const SnapshotMeta&)> written;
-    // Asks some thread to run the applier soon, which calls Due.
+    // Asks for the applier to run soon, on any thread, so that it calls Due.
     std::function<void()> schedule_apply;
     // Wakes the writers after AppendBudget has risen from 0.
     std::function<void()> resume_writes;
@@ -111,8 +112,8 @@ class CheckpointScheduler {
   // Makes a checkpoint due. Returns the sequence number, for Await, of the first checkpoint that
   // begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
-  // Requests another checkpoint if the last one failed and its backoff has passed. Call
-  // periodically: a full log takes no writes, so no entry would trigger the retry.
+  // Requests another checkpoint if the last one failed and its backoff has passed. Call this
+  // periodically: a full log accepts no writes, so no new entry would trigger the retry.
   void RetryFailed() KIWI_EXCLUDES(mu_);
   // Waits briefly for checkpoint `number`. Returns its result, or nullopt if it is not done yet.
   // Returns kAborted after Stop, or if `given_up` is set.
@@ -127,8 +128,8 @@ class CheckpointScheduler {
   bool disk_full() const { return disk_full_.load(); }
   // Returns true if the log must not grow until a checkpoint has shortened it.
   bool log_full() const { return log_bytes_.load() > log_bytes_max(); }
-  // Returns true if the log is over three quarters full. Pieces of large values (Proposal::bulk)
-  // then wait for a checkpoint, so that other writes can use the remaining space.
+  // Returns true if the log is over three quarters full. Chunks of large values (Proposal::bulk)
+  // must then wait for a checkpoint, which leaves the remaining space to other writes.
   bool log_crowded() const { return log_bytes_.load() > log_bytes_max() / 4 * 3; }
   // Returns how many bytes a leader may append until the running checkpoint makes more progress.
   uint64_t AppendBudget() const {
@@ -136,7 +137,7 @@ class CheckpointScheduler {
     return std::max(log_bytes_allowed_.load(), used) - used;
   }
   uint64_t log_bytes_max() const { return log_bytes_max_.load(); }
-  // Returns true if the last checkpoint failed, so that the log does not shrink.
+  // Returns true if the last checkpoint failed, in which case the log cannot shrink.
   bool failed() const { return failed_.load(); }
 
  private:
@@ -155,7 +156,8 @@ class CheckpointScheduler {
   Clock* const clock_;
   Callbacks callbacks_;
   std::atomic<uint64_t> log_bytes_{0};
-  // The configured log_max_bytes, or more if the state is large (UpdateThresholds).
+  // The log's size limit: the configured log_max_bytes, or more if the state is large (see
+  // UpdateThresholds).
   std::atomic<uint64_t> log_bytes_max_{options_.checkpoints.log_max_bytes};
   std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // Lowered by a running checkpoint.
   std::atomic<bool> failed_{false};

@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Limits the timed entries that one follower has not acknowledged yet.
+// Maximum number of unacknowledged entries per follower whose creation times are kept.
 constexpr size_t kTimedEntriesMax = 256;
 
 uint64_t ElapsedNs(int64_t since_ns, int64_t now_ns) {
@@ -38,8 +38,9 @@ void ClusterMeter::OnSoftState(const SoftState& state, const Core& core, int64_t
   last_ = state;
 }
 
-// A leader fails long before a timeout reveals it, so this returns the time of its last message. If
-// this node was the leader, returns the last time at which a majority responded.
+// Returns the time of the previous leader's last message, because a leader fails long before a
+// timeout reveals the failure. If this node was the leader, returns the last time at which a
+// majority responded.
 int64_t ClusterMeter::LastLedNs(const Core& core, int64_t now_ns) {
   if (last_.leader != core.id()) return std::max(leader_since_ns_, peers_[last_.leader].led_ns);
   const uint64_t answered_ns = QuorumValue(core.membership(), [&](NodeId node) {

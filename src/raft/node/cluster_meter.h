@@ -24,10 +24,10 @@ struct ClusterStats {
   uint64_t refusals_received = 0;
   std::array<uint64_t, kMessageTypes> sent{};  // indexed by MessageType
   std::array<uint64_t, kMessageTypes> received{};
-  metrics::HistogramSum leaderless;  // periods without contact to a leader
-  metrics::HistogramSum sync;        // synced log writes
-  metrics::HistogramSum commit;      // sampled entries, from creation to commit
-  metrics::HistogramSum apply;       // applying an entry that has data
+  metrics::HistogramSum leaderless;  // duration of periods without a leader
+  metrics::HistogramSum sync;        // duration of synced log writes
+  metrics::HistogramSum commit;      // time from creation to commit, for sampled entries
+  metrics::HistogramSum apply;       // time to apply a non-empty entry
   // Per follower: time from the creation of an entry to its acknowledgement.
   std::map<NodeId, metrics::HistogramSum> replication;
 };
@@ -40,7 +40,8 @@ class ClusterMeter {
   void OnSoftState(const SoftState& state, const Core& core, int64_t now_ns);
   // Forgets the nodes that are no longer members.
   void OnMembership(const Membership& membership);
-  // Notes when this leader created its last entry, to time each follower's acknowledgement.
+  // Records when this leader created its newest entry, in order to measure how long each follower
+  // takes to acknowledge it.
   void OnAppended(const Core& core, int64_t now_ns);
   void OnSent(const Message& message);
   // `term` is this node's term before the core sees the message.

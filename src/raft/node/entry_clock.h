@@ -27,8 +27,9 @@
 
 namespace kiwi::raft {
 
-// Thread-safe, except where noted. As a Clock, it gives this node's estimate of the replicated
-// clock between entries. Unlike timestamps, the estimate may go back if the node was ahead.
+// Thread-safe, except where noted. Its Clock interface returns this node's estimate of the
+// replicated clock between entries. Unlike entry timestamps, the estimate may move backwards if
+// this node was ahead of the leader.
 class EntryClock final : public Clock {
  public:
   // `applied` is the replicated time stored in the checkpoint from which the node starts.
@@ -53,8 +54,8 @@ class EntryClock final : public Clock {
   // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it
   // broadcasts its time.
   //
-  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift,
-  // goes back by at most half of the time since the last call, so it converges without a large
+  // If this clock is behind, it jumps forward. If it is ahead, because of network delay or drift,
+  // it moves back by at most half of the time since the last call, so it converges without a large
   // jump. The unit is microseconds, because rounding to milliseconds would set the leader's own
   // clock back by half a millisecond per call.
   void Heard(int64_t leader_us) KIWI_EXCLUDES(heard_mu_) {
@@ -76,14 +77,15 @@ class EntryClock final : public Clock {
     base_us_.store(WallUs() - heard_at_us_, std::memory_order_release);
     last_stamp_ = applied();
   }
-  // Returns the time for a new entry, which never decreases. The caller serialises the calls.
+  // Returns the timestamp for a new entry. Timestamps never decrease. The caller must serialise
+  // calls.
   EntryTime Stamp() {
     const int64_t now_ms = WallMs();
     last_stamp_ = {.now_ms = std::max(now_ms, last_stamp_.now_ms),
                    .unix_offset_ms = MeasureUnixOffset(now_ms, last_stamp_.unix_offset_ms)};
     return last_stamp_;
   }
-  // Returns true if this leader's wall clock was set since the last entry was applied.
+  // Returns true if this leader's wall clock has been stepped since the last entry was applied.
   bool WallClockWasSet() {
     const int64_t known = applied().unix_offset_ms;
     return MeasureUnixOffset(WallMs(), known) != known;
@@ -98,8 +100,8 @@ class EntryClock final : public Clock {
     }
     unix_offset_ms_.store(stamp.unix_offset_ms, std::memory_order_relaxed);
   }
-  // Returns the time of the applied entries. A read must call this while it holds the locks of its
-  // keys, so that the time is not older than the data that it sees.
+  // Returns the replicated time as of the entries applied so far. A read must call this while
+  // holding the locks on its keys, so that the time is not older than the data it sees.
   EntryTime applied() const {
     return {.now_ms = applied_ms_.load(std::memory_order_acquire),
             .unix_offset_ms = unix_offset_ms_.load(std::memory_order_relaxed)};
@@ -107,14 +109,14 @@ class EntryClock final : public Clock {
 
  private:
   static constexpr int64_t kUnknown = std::numeric_limits<int64_t>::min();
-  // The offset to Unix time ignores changes up to this size, which occur even between synchronised
-  // clocks. If it followed every small change, EXPIRETIME would not return the value that was
-  // passed to EXPIREAT.
+  // The offset to Unix time is not updated for changes up to this size, which occur even between
+  // synchronised clocks. If the offset followed every small change, EXPIRETIME would not return the
+  // value that was passed to EXPIREAT.
   static constexpr int64_t kOffsetSlackMs = 100;
 
   int64_t MonotonicUs() { return clock_->MonotonicNs() / 1000; }
-  // Returns Unix time minus the replicated clock, or `known` if that is within kOffsetSlackMs of
-  // it. `now_ms` must be a recent result of WallMs().
+  // Measures the offset (Unix time minus the replicated clock). Returns `known` instead if the two
+  // differ by at most kOffsetSlackMs. `now_ms` must be a recent result of WallMs().
   int64_t MeasureUnixOffset(int64_t now_ms, int64_t known) {
     if (std::abs(clock_->WallMs() - now_ms - known) <= kOffsetSlackMs) return known;
     // Measure again: the thread may have been interrupted between reading the two clocks.
@@ -127,7 +129,7 @@ class EntryClock final : public Clock {
   // leader.
   std::atomic<int64_t> base_us_{kUnknown};
   Mutex heard_mu_;
-  int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // monotonic
+  int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // monotonic time of the last adjustment
   EntryTime last_stamp_;
   std::atomic<int64_t> applied_ms_;
   std::atomic<int64_t> unix_offset_ms_;

@@ -65,7 +65,8 @@ Payload MakePoisonSkip(RecordPosition position) {
   return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString()));
 }
 
-// Runs for every entry, so it recognises a skip entry by its fixed prefix instead of decoding it.
+// This runs for every entry, so it recognises a poison-skip entry by its fixed prefix instead of
+// decoding it.
 std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry) {
   static const std::string kWithoutPosition = EncodePoisonSkip("");
   const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);

@@ -39,15 +39,16 @@ struct EntryTime {
   friend bool operator==(const EntryTime&, const EntryTime&) = default;
 };
 
-// Identifies a request in the entry whose client has enabled tracing (base/trace.h).
+// Identifies one traced request in an entry, that is, a request from a client that has enabled
+// tracing (base/trace.h).
 struct EntryTrace {
   uint64_t node = 0;  // the client's node
   std::string_view id;
 };
 
 struct Envelope {
-  // The cluster's level when the entry was built. Commands of a higher level have no effect, so
-  // that nodes of different versions reach the same state.
+  // The cluster's feature level when the entry was built. Commands that need a higher level have no
+  // effect, so that nodes running different versions reach the same state.
   uint64_t feature_level = kBaseFeatureLevel;
   EntryTime time;                       // when the leader built the entry
   uint64_t seed = 0;                    // for all random choices during apply
@@ -85,7 +86,7 @@ struct WatchedKey {
 struct TransactionRecord {
   std::vector<WatchedKey> watches;
   std::vector<CommandRecord> commands;
-  size_t command_count = 0;  // Valid prefix of `commands`, whose elements are reused.
+  size_t command_count = 0;  // Number of valid elements in `commands`; the rest are kept for reuse.
 };
 
 // The node that forwarded the following records. When that node applies them, it finds its proposal
@@ -97,8 +98,8 @@ struct Origin {
   uint64_t length = 0;  // bytes of the forwarded records
 };
 
-// The ACL user whose permissions admitted the following records. All nodes skip those records if
-// the user has changed since.
+// The ACL user under whose permissions the following records were accepted. All nodes skip those
+// records if that user's definition has changed since.
 struct Guard {
   std::string_view user;
   uint64_t digest = 0;  // an acl::UserDigest
@@ -130,7 +131,7 @@ struct RecordPosition {
   friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
 };
 
-// Returns the payload of an entry that makes all nodes skip the record at `position`
+// Returns the payload of an entry that makes all nodes skip the poison record at `position`
 // (poison_tracker.h). The entry has no timestamp, because the leader has not applied the preceding
 // entries.
 Payload MakePoisonSkip(RecordPosition position);
@@ -146,9 +147,11 @@ class RecordReader {
   RecordKind kind() const { return kind_; }
   const CommandRecord& command() const { return command_; }
   const TransactionRecord& transaction() const { return transaction_; }
-  // Valid after kOrigin. The input is then at the first forwarded record, and holds all of them.
+  // Valid if kind() is kOrigin. The input then starts at the first forwarded record, and is known
+  // to contain all of the forwarded records.
   const Origin& origin() const { return origin_; }
-  // Valid after kGuard. The input is then at the first guarded record, and holds all of them.
+  // Valid if kind() is kGuard. The input then starts at the first guarded record, and is known to
+  // contain all of the guarded records.
   const Guard& guard() const { return guard_; }
   const Status& status() const { return status_; }
 

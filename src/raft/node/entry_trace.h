@@ -22,12 +22,14 @@ namespace kiwi::raft {
 
 // Logs the event `what` for the entry, once for each of its traced requests.
 void LogTraced(const Entry& entry, std::string_view what);
-// These two write the trace lines before and after an entry is applied. The client's node logs only
-// the start, because it may send the reply before the end. The other nodes log only the end.
+// Write the trace log lines before and after an entry is applied. The client's node logs only the
+// start of the apply, because it may send the reply before the apply ends. The other nodes log only
+// the end.
 void LogApplying(const Envelope& envelope, LogIndex index, NodeId self);
 void LogApplied(const Envelope& envelope, LogIndex index, NodeId self);
 
-// The open spans of traced entries, from their append to their apply. Thread-safe.
+// Tracks the open spans of traced entries, from when an entry is appended until it is applied.
+// Thread-safe.
 class EntrySpans {
  public:
   static constexpr size_t kOpenMax = 4096;  // Further spans are dropped.
@@ -36,8 +38,8 @@ class EntrySpans {
 
   // Begins the spans of a traced entry that is new to this node's log.
   void OnAppended(const Entry& entry, bool leads) KIWI_EXCLUDES(mu_);
-  // Ends the spans of a traced entry, and of earlier entries that a leader or a snapshot has
-  // replaced. Entries replayed after a restart have no spans.
+  // Ends the spans of a traced entry. Also ends the spans of earlier entries that were overwritten
+  // by a new leader or replaced by a snapshot. Entries replayed after a restart have no spans.
   void OnApplied(LogIndex index, Term term) KIWI_EXCLUDES(mu_);
 
  private:

@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-// docs/formats.md describes the message with forwarded proposals, and the leader's answer.
+// Wire format of forwarded proposals and of the leader's answer; see docs/formats.md.
 constexpr uint8_t kFormat = 2;
 constexpr uint8_t kPriorityMask = 3;
 constexpr uint8_t kSlow = 4;

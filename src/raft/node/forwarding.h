@@ -22,12 +22,13 @@ namespace kiwi::raft {
 
 class StateMachine;
 
-// Lets the state machine find this node's own proposals in the entries of other nodes.
+// Lets the state machine find the proposals that this node has forwarded, when it applies the
+// entries that the leader built from them.
 class ForwardedProposals {
  public:
   virtual ~ForwardedProposals() = default;
-  // Returns the proposal that a kOrigin record of this node names, which the caller must now apply.
-  // Returns null if nobody waits for it any more.
+  // Returns the proposal identified by one of this node's kOrigin records. The caller must now
+  // apply that proposal. Returns null if nobody is waiting for it any more.
   virtual Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) = 0;
 };
 
@@ -40,13 +41,14 @@ struct ForwardAnswer {
     ProposalError error = ProposalError::kNotLeader;  // never kUnknown
   };
   std::vector<Refusal> refusals;
-  bool incomplete = false;  // The leader may have refused further proposals.
+  bool incomplete = false;  // The leader may have refused other proposals that are not listed.
 };
 // Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is
 // addressed to another run id, that is, to an earlier process of this node.
 ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id);
 
-// A follower's proposal on the leader. Release and Failed delete it.
+// The leader's copy of a proposal that a follower has forwarded. It deletes itself in Release and
+// in Failed.
 class RemoteProposal final : public Proposal {
  public:
   // Sends a refusal to the node that forwarded the proposal.
@@ -54,14 +56,14 @@ class RemoteProposal final : public Proposal {
   // Checks one record, like StateMachine::CheckForwarded.
   using Check = std::function<Status(const RecordReader& record)>;
 
-  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their
-  // validity(). Returns kCorruption if the message is malformed; the caller then replies with
-  // RefusalOf(message).
+  // Decodes a forwarding message into proposals, which point into the message's bytes. If `check`
+  // is given, its result becomes each proposal's validity(). Returns kCorruption if the message is
+  // malformed; the caller then replies with RefusalOf(message).
   static Result<std::vector<RemoteProposal*>> Decode(
       NodeId from, const std::shared_ptr<const std::string>& message, const Answer& answer,
       const Check& check = {});
-  // Returns an answer that refuses, as kUnreadable, the proposals that can still be recognised in a
-  // malformed message.
+  // Returns the answer to a malformed message. It refuses, as kUnreadable, every proposal that can
+  // still be identified in the message.
   static std::string RefusalOf(std::string_view message);
   ~RemoteProposal() override;
 
@@ -80,8 +82,8 @@ class RemoteProposal final : public Proposal {
   bool WantsRetry() const override { return false; }
   EntryTrace trace() const override { return {.node = origin_.node, .id = trace_}; }
   void Release() override;
-  // Deletes the proposal and sends a refusal. For kUnknown it sends none: the forwarding node
-  // learns the outcome from the log.
+  // Deletes the proposal and sends a refusal to the forwarding node. No refusal is sent for
+  // kUnknown, because that node learns the outcome from the log.
   void Failed(ProposalError error) override;
 
  private:

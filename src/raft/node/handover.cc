@@ -98,9 +98,10 @@ void Handover::Tick(bool short_of_space) {
   });
 }
 
-// Proposes an empty entry if proposals wait but the log does not grow. The thread that writes the
-// log may hang in I/O that belongs to no entry, such as a compaction. The peers can commit the
-// empty entry without this node's disk, which lets SlowDiskDetector notice the hang.
+// Proposes an empty entry if proposals are waiting but the log is not growing. The thread that
+// writes the log may be stuck in I/O that is unrelated to any entry, such as a compaction. The
+// peers can commit the empty entry without this node's disk, which lets SlowDiskDetector notice the
+// hang.
 void Handover::ProbeIfStalled(Core& core, int64_t now_ns) {
   const bool stalled = core.last_index() == watch_.last_index &&
                        core.commit_index() == core.last_index() && proposer_->HasWork();
@@ -121,8 +122,8 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
   const bool cooling_down = left_as_slow_ns_ && now_ns - *left_as_slow_ns_ < kSlowCooldownNs;
   const bool slow = (verdict == Verdict::kSlow || short_of_space) && !cooling_down;
   if ((!failed && !slow && verdict != Verdict::kHung) || matches.best_voter == kNoNode) return;
-  // Retry a handover only after a pause, and only to a peer that has stored the whole log, which
-  // shows that its disk works.
+  // Retry a handover only after a pause, and only to a peer that has stored the whole log, since
+  // that shows that the peer's disk works.
   if (watch_.attempt_ns && (now_ns - *watch_.attempt_ns < options_.storage_retry_ms * 1'000'000 ||
                             matches.best_match < core.last_index())) {
     return;

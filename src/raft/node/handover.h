@@ -1,5 +1,5 @@
-// Transfers the leadership to another voter: on request, and whenever this node's disk is worse
-// than its peers'.
+// Transfers leadership to another voter, either on request or when this node's disk has failed,
+// hangs or is much slower than its peers' disks.
 #pragma once
 
 #include <cstdint>
@@ -14,10 +14,10 @@
 
 namespace kiwi::raft {
 
-// Detects that a leader's disk hangs, or is far slower than its peers'.
+// Detects that a leader's disk hangs, or is far slower than its peers' disks.
 //
 // Peers can commit an entry without the leader's own copy. The detector watches one entry at a
-// time, and compares the time until its commit with the time until the leader has persisted it. If
+// time, and compares how long it takes to commit with how long the leader takes to persist it. If
 // all disks are slow, the two times are close, and the detector reports nothing.
 //
 // A pure state machine; not thread-safe. Times are monotonic nanoseconds.
@@ -31,12 +31,12 @@ class SlowDiskDetector {
   };
   enum class Verdict : uint8_t { kHealthy, kSlow, kHung };
 
-  // The leader's disk lags once persisting an entry has taken at least kLagNsMin, and kLagFactor
-  // times as long as the peers took to commit it.
+  // The leader's disk counts as lagging once persisting an entry has taken at least kLagNsMin, and
+  // also at least kLagFactor times as long as the peers took to commit it.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
-  // The verdict is kSlow once the accumulated lag reaches this, and kHung if a single entry has
-  // also waited this long.
+  // Once the accumulated lag reaches this, the verdict is kSlow. It is kHung instead if the watched
+  // entry alone has been waiting this long.
   static constexpr int64_t kToleranceNs = 1'000'000'000;
 
   // Call on each tick while the node leads.
@@ -60,18 +60,18 @@ class Handover {
   Handover(const NodeOptions& options, RaftDriver* driver, const Proposer* proposer, Clock* clock)
       : options_(options), driver_(driver), proposer_(proposer), clock_(clock) {}
 
-  // Starts a transfer to `target`, or to the voter with the longest log if that is kNoNode.
-  // Thread-safe.
+  // Starts a leadership transfer to `target`. If `target` is kNoNode, picks the voter with the
+  // longest log. Thread-safe.
   Status Transfer(NodeId target);
-  // If this node leads, transfers the leadership and waits up to `timeout_ms` for that.
-  // Thread-safe.
+  // If this node is the leader, starts a leadership transfer and waits up to `timeout_ms` for it to
+  // complete. Thread-safe.
   void StepDown(int64_t timeout_ms);
   // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk
   // counts only as slow, because the peers' disks may be just as full. Tick thread only.
   void Tick(bool short_of_space);
 
  private:
-  // State of Tick for one term of leadership.
+  // The state that Tick keeps during one term as leader.
   struct Watch {
     Term term = 0;
     SlowDiskDetector detector;

@@ -10,12 +10,12 @@ namespace {
 // Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs
 // smaller ones itself.
 constexpr uint64_t kLongRead = 2 << 20;
-// Maximum number of queued reads. Each follower and the applier need at most one. A caller retries
-// if the queue is full.
+// Maximum number of queued reads. Each follower needs at most one, and so does the applier. A
+// caller retries if the queue is full.
 constexpr size_t kWantedMax = 16;
 
-// Turns the log's own kBusy into kIo. The core would take kBusy as a promise that OnEntriesFetched
-// will follow.
+// Converts a kBusy error from the log into kIo. Otherwise the core would assume that a background
+// read has started, and would wait for OnEntriesFetched.
 Result<std::vector<Entry>> BusyIsIo(Result<std::vector<Entry>> entries) {
   if (entries.status().code() != StatusCode::kBusy) return entries;
   return Status(StatusCode::kIo, std::string(entries.status().message()));
@@ -54,8 +54,9 @@ Result<std::vector<Entry>> LogFetcher::ReadLog(const Read& read) const {
   return BusyIsIo(log_->Entries(read.lo, read.hi, read.max_bytes));
 }
 
-// Returns the result of the background read if it serves `read`, or else nullopt. The log may have
-// changed meanwhile, so this returns only entries whose index and term still match it.
+// Returns the result of the background read if it matches the request `read`, or else nullopt. The
+// log may have changed meanwhile, so entries are returned only if their index and term still match
+// the log.
 std::optional<Result<std::vector<Entry>>> LogFetcher::TakeFetched(const Read& read) const {
   if (fetched_from_ != read.lo) return std::nullopt;
   // kUnavailable means that the log was truncated after the read was requested, so the result is

@@ -1,7 +1,7 @@
-// Gives the core access to the log without making it wait for a disk. Large entries on disk, and
-// entries locked by a mutation of the log, are refused with kBusy. A separate thread reads them and
-// then asks the core to try again. Otherwise, a large value that a follower missed, or a stalled
-// disk, would delay the leader's heartbeats.
+// Gives the core access to the log without making it wait for the disk. A read fails with kBusy if
+// it needs large entries from the disk, or would have to wait for a mutation of the log. A separate
+// thread then performs the read, and asks the core to try again. Without this, a stalled disk, or a
+// follower catching up on a large value, would delay the leader's heartbeats.
 #pragma once
 
 #include <atomic>
@@ -22,11 +22,11 @@ class LogFetcher final : public LogReader {
   // The log must outlive the fetcher.
   explicit LogFetcher(const Storage* log) : log_(log) {}
 
-  // Starts the fetcher's thread. From now on Entries returns kBusy for a long read; the thread
-  // performs that read and then calls `fetched`. The entries are kept only during that call, so the
-  // core must request them again within it.
+  // Starts the fetcher's thread. From now on, Entries returns kBusy for a slow read; the thread
+  // performs that read and then calls `fetched`. The entries are kept only while `fetched` runs, so
+  // the core must request them again from within that callback.
   Status Start(std::function<void()> fetched);
-  // Stops the fetcher's thread. Afterwards `fetched` is not called, and long reads block their
+  // Stops the fetcher's thread. Afterwards `fetched` is not called, and slow reads block their
   // caller.
   void Stop();
 
@@ -66,7 +66,7 @@ class LogFetcher final : public LogReader {
   mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0: none
   mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
   mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);
-  mutable ServiceThread thread_;  // Last, because its tasks use the other fields.
+  mutable ServiceThread thread_;  // Declared last, because its tasks use the other fields.
 };
 
 }  // namespace kiwi::raft

@@ -15,10 +15,10 @@ namespace {
 // A net loop that writes the log returns to its sockets after this many writes, even if more
 // proposals are queued.
 constexpr int kWritesByProposer = 4;
-// Interval of the log thread's periodic duties, even under load.
+// How often the log thread runs its periodic tasks, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
 constexpr int64_t kSyncIntervalNs = 1'000'000'000;
-// A client waits at most this long for others to join its sync.
+// Maximum time by which group commit delays a sync to collect more writes.
 constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
 constexpr int64_t kRepairWaitNs = 3'000'000'000;
 // A compaction that takes this long logs a warning, because it blocks writes.
@@ -138,7 +138,8 @@ void LogPersister::Drive(Owner owner) {
     if (!Write(std::move(*work), sync)) return;
     --writes_left;
     if (!sync || writer.quick()) continue;
-    // After a slow sync, only the log thread continues.
+    // The sync was slow, so an inline caller stops here and leaves further writes to the log
+    // thread.
     if (limits.inline_caller) writes_left = 0;
     if (on_log_thread && peers_ == nullptr) DelayForGroupCommit();
   }
@@ -200,7 +201,8 @@ void LogPersister::AwaitSynced(LogIndex index) {
 }
 
 Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta) {
-  KIWI_RETURN_IF_ERROR(check_storage_());  // A checkpoint in a deleted folder is lost.
+  // Fail if the data directory was deleted: the checkpoint would be lost with it.
+  KIWI_RETURN_IF_ERROR(check_storage_());
   {
     MutexLock lock(mu_);
     compact_to_ = meta;
@@ -219,9 +221,9 @@ LogIndex LogPersister::ArchiverHold() const {
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
 }
 
-// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the
-// log is too large to keep entries for them. Entries are kept because they are cheaper to send than
-// a snapshot, and because a gap in the archive loses data.
+// Returns the highest index that neither a connected peer nor the archiver still needs, or kNoLimit
+// if the log is too large to keep entries for them. Sending entries to a peer is cheaper than
+// sending a snapshot, and a gap in the archive would lose data.
 LogIndex LogPersister::LastUnwantedIndex() const {
   if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
   LogIndex last = ArchiverHold();
@@ -249,8 +251,8 @@ void LogPersister::Compact() {
   Status status = log.CreateSnapshot(meta);
   LogIndex to = meta.index;
   if (status.code() == StatusCode::kSnapshotOutOfDate) {
-    // The log knows this checkpoint already. Compact anyway: peers may no longer need the entries
-    // kept for them.
+    // The log has already recorded this checkpoint. Compact anyway, because entries that were kept
+    // for peers may no longer be needed.
     const Result<SnapshotMeta> last = log.GetSnapshot();
     status = last.status();
     if (last.ok()) to = last->index;
@@ -307,7 +309,8 @@ void LogPersister::Recover() {
        !driver.stopping() && NsSince(begin) < pause_ns;) {
     writer.Sleep(std::chrono::nanoseconds(pause_ns - NsSince(begin)));
   }
-  // Setting the same error again fails the proposals that were being batched when the disk failed.
+  // Report the same error again, in order to fail the proposals that were still being batched when
+  // the disk failed.
   driver.SetStorageStatus(driver.storage_status());
 
   const bool rewrites = has_failed_work_.load();

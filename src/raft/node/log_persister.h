@@ -1,9 +1,9 @@
-// Persists the driver's log work, compacts the log after checkpoints, and recovers it from disk
-// errors.
+// Writes the Raft driver's pending entries and state to the log, compacts the log after
+// checkpoints, and recovers the log from disk errors.
 //
 // One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread
-// owns it for a few writes. Otherwise the log thread writes. The log thread also runs the periodic
-// syncs and the recovery.
+// takes ownership for a few writes. Otherwise the log thread writes. The log thread also runs the
+// periodic syncs and the recovery.
 #pragma once
 
 #include <algorithm>
@@ -30,16 +30,17 @@
 
 namespace kiwi::raft {
 
-// Lets the log thread wait briefly for the clients that it has just answered, because most of them
-// write again at once. Without the wait they would miss the next sync: two sets of clients would
-// take turns, and each sync would cover half as many writes. Decision 032 has the measurements.
+// Lets the log thread wait briefly for the next writes of the clients that it has just answered,
+// because most of them write again at once. Without the wait they would miss the next sync: two
+// sets of clients would take turns, and each sync would cover half as many writes. Decision 032 has
+// the measurements.
 //
-// Counts proposals, of which a connection has at most one. Any thread may call Complete; only the
-// log's owner calls the other methods.
+// All counts are numbers of proposals; each connection has at most one proposal at a time. Any
+// thread may call Complete; only the log's owner calls the other methods.
 class GroupCommitDelay {
  public:
-  // Begins a wait after a sync that has answered `answered` proposals, while `waiting` others are
-  // queued. Returns false if the log thread should not wait.
+  // Begins a group commit wait. `answered` is the number of proposals that the last sync covered,
+  // and `waiting` is the number already queued. Returns false if the log thread should not wait.
   bool Begin(size_t answered, size_t waiting) {
     if (answered == 0 || answered + waiting < 2) return false;
     if (waits_to_skip_ > 0) {
@@ -54,8 +55,8 @@ class GroupCommitDelay {
     const size_t wanted = wanted_.load();
     return wanted != 0 && waiting >= wanted;
   }
-  // Ends the wait with `waiting` proposals queued. If too few have arrived, Begin skips the next
-  // waits, and twice as many after each further miss.
+  // Ends the wait; `waiting` is the number of queued proposals. If too few have arrived, backs off
+  // exponentially: Begin skips about twice as many waits after each consecutive miss.
   void End(size_t waiting) {
     const bool succeeded = 8 * waiting >= 7 * wanted_.exchange(0);
     misses_in_a_row_ = succeeded ? 0 : std::min(misses_in_a_row_ + 1, kMissesCounted);
@@ -65,7 +66,7 @@ class GroupCommitDelay {
  private:
   static constexpr int kMissesCounted = 7;
 
-  std::atomic<size_t> wanted_{0};  // 0 unless the log thread is waiting
+  std::atomic<size_t> wanted_{0};  // expected proposals; 0 unless the log thread is waiting
   int misses_in_a_row_ = 0;
   int waits_to_skip_ = 0;
 };
@@ -89,8 +90,8 @@ class LogPersister {
   LogPersister(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
-  // Call before Start. `check` runs a few times a second and may touch the disk. Its error is
-  // treated as an error of the log.
+  // Sets a storage health check, which runs a few times a second and may touch the disk. A failed
+  // check is treated like a failed log write. Call before Start.
   void SetStorageCheck(std::function<Status()> check) { check_storage_ = std::move(check); }
   // Starts the log thread. `peers` may be null, and must otherwise outlive the thread.
   Status Start(const Peers* peers);
@@ -107,11 +108,12 @@ class LogPersister {
   // apply the entries that this commits.
   void Flush();
 
-  // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early
-  // if the node stops or the log has failed, because a checkpoint is then the only way to save the
-  // data.
+  // Syncs the log up to `index`, whatever the fsync mode, and waits for the sync. `index` must
+  // already be applied. Returns early if the node stops or the log has failed, because a checkpoint
+  // is then the only way to save the data.
   void AwaitSynced(LogIndex index);
-  // Compacts the log up to a checkpoint that has become durable. An error fails the checkpoint.
+  // Call once a checkpoint is durable. Compacts the log up to that checkpoint. If this returns an
+  // error, the checkpoint counts as failed.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
 
   // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half
@@ -150,8 +152,8 @@ class LogPersister {
   GroupCommitDelay group_commit_delay_;
   std::thread thread_;
 
-  // The write that has failed. Nobody can acquire the log until the log thread has repeated this
-  // write.
+  // The log write that failed. No thread can acquire the log until the log thread has retried this
+  // write successfully.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
   std::atomic<bool> repair_waits_{false};  // Makes the owner release the log for RepairLog.
@@ -160,7 +162,7 @@ class LogPersister {
 
   Mutex mu_;
   std::optional<SnapshotMeta> compact_to_ KIWI_GUARDED_BY(mu_);
-  std::atomic<bool> compaction_due_{false};  // Mirrors compact_to_; written under mu_.
+  std::atomic<bool> compaction_due_{false};  // True while compact_to_ is set; written under mu_.
 };
 
 }  // namespace kiwi::raft

@@ -35,7 +35,8 @@ void LogWorkBuilder::Add(Ready* ready, const std::shared_ptr<SnapshotStage>& sta
   next_.ready_number = ready->number;
   std::ranges::move(ready->messages_after_persist, std::back_inserter(next_.messages));
 
-  // A new commit index alone is not worth a write, because a restarted node learns it again.
+  // Do not write the hard state if only the commit index has changed, because a restarted node
+  // learns that index again.
   if (unwritten_ && (next_.must_sync || next_.persists())) {
     written_ = next_.hard_state = *unwritten_;
     next_.has_hard_state = true;
@@ -62,7 +63,7 @@ void LogWriter::Wake() {
     if (wanted_) return;
     wanted_ = true;
   }
-  wake_.NotifyOne();  // Outside the lock, or the woken thread would block on it.
+  wake_.NotifyOne();  // Notify after unlocking, or the woken thread would block on the mutex.
 }
 
 void LogWriter::Sleep(std::chrono::nanoseconds timeout) {
@@ -111,7 +112,9 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
 }
 
 Status LogWriter::SyncWritten() {
-  sync_wanted_ = false;  // A caller that needs more than this sync covers will ask again.
+  // Clear the request now. A caller whose entries this sync does not cover will call WantSync
+  // again.
+  sync_wanted_ = false;
   if (!dirty_.exchange(false)) return {};
   syncs_.fetch_add(1, std::memory_order_relaxed);
   const int64_t start_ns = clock_->MonotonicNs();

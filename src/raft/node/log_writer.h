@@ -1,8 +1,8 @@
 // Writes and syncs a node's Raft log, and measures how long that takes.
 //
 // One thread at a time owns the log: either a proposing thread, for a bounded number of writes, or
-// the log thread, which sleeps here while it has no work. The measured times decide which of them
-// syncs next (SyncPolicy).
+// the log thread, which waits in LogWriter::Sleep while it has no work. SyncPolicy uses the
+// measured times to decide which of the two performs the next sync.
 #pragma once
 
 #include <algorithm>
@@ -33,7 +33,7 @@ namespace kiwi::raft {
 // Writes of this size or more are left to the log thread, so that they do not stall a net loop.
 inline constexpr size_t kInlineWriteBytesMax = 4 << 20;
 
-// One atomic write of the log, and the messages that must wait for it.
+// One atomic log write, and the messages that must not be sent until it has been persisted.
 struct LogWork {
   std::vector<Entry> entries;
   HardState hard_state;
@@ -66,14 +66,14 @@ class LogWorkBuilder {
   // its snapshot, if any.
   void Add(Ready* ready, const std::shared_ptr<SnapshotStage>& stage);
   void AddMembership(const Membership& membership);
-  // Returns true if everything that was added is durable already, so that TakeMessages need not
-  // wait.
+  // Returns true if everything that was added is already durable, so that the messages from
+  // TakeMessages may be sent at once.
   bool all_durable() const { return !writing_ && !next_.persists(); }
   std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
 
   const LogWork& next() const { return next_; }
-  // Removes and returns the next write. Unless it is empty, all_durable() stays false until
-  // OnPersisted.
+  // Removes and returns the next write. If that write is not empty, all_durable() returns false
+  // until OnPersisted is called.
   LogWork Take();
   void OnPersisted() { writing_ = false; }
 
@@ -98,8 +98,8 @@ class SyncPolicy {
   int64_t average_sync_ns() const { return average_sync_ns_; }
 
   void Note(int64_t ns) {
-    // A very slow sync replaces the average, which then falls slowly. So a stalling disk delays a
-    // net loop only once.
+    // A very slow sync replaces the average outright. That moves syncing to the log thread at once,
+    // and the average falls only slowly, so a stalling disk delays a net loop only once.
     const bool stalled = ns > kStall * quick_ns_;
     average_sync_ns_ = average_sync_ns_ == kUnknown || stalled
                            ? ns
@@ -134,16 +134,16 @@ class SyncedMark {
     MutexLock lock(mu_);
     for (LogIndex* mark : {&last_, &covered_, &synced_}) *mark = std::min(*mark, first - 1);
   }
-  // Call after a write with its last index, or 0 if it had no entries. A synced write covers all
-  // earlier ones.
+  // Call after each log write. `last` is the index of its last entry, or 0 if it had no entries. If
+  // `synced` is true, all earlier writes count as durable too.
   void Written(LogIndex last, bool synced) {
     MutexLock lock(mu_);
     if (last != 0) last_ = last;
     if (synced) synced_ = last_;
   }
 
-  // Call these two around a sync. It covers the entries that were written when it began, and were
-  // not replaced since.
+  // Call SyncBegins before a sync and SyncDone after it. The sync covers the entries that had been
+  // written when it began, unless they have been replaced since.
   void SyncBegins() {
     MutexLock lock(mu_);
     covered_ = last_;
@@ -168,14 +168,14 @@ class LogWriter {
 
   // --- Ownership and wake-ups, for any thread ---
   bool Acquire() { return !owned_.exchange(true); }
-  // Gives up the log. The caller must then check for new work, because a thread whose Acquire
-  // failed relies on the owner.
+  // Releases ownership of the log. The caller must then check for new work, because a thread that
+  // failed to Acquire the log leaves its work to the owner.
   void Release() {
     KIWI_DCHECK(owned(), "only the log's owner releases it");
     owned_.store(false);
   }
   bool owned() const { return owned_.load(); }
-  // Wakes the log thread, or keeps it from sleeping next time.
+  // Wakes the log thread. If it is not sleeping, its next Sleep returns at once.
   void Wake() KIWI_EXCLUDES(mu_);
   // Blocks until Wake is called or `timeout` has passed. Log thread only.
   void Sleep(std::chrono::nanoseconds timeout) KIWI_EXCLUDES(mu_);
@@ -219,7 +219,7 @@ class LogWriter {
   Clock* const clock_;
   const FsyncMode mode_;
   std::atomic<bool> owned_{false};
-  std::atomic<bool> dirty_{false};  // Some write is not synced yet.
+  std::atomic<bool> dirty_{false};  // True if a write has not been synced yet.
   std::atomic<bool> sync_wanted_{false};
   std::atomic<bool> sync_urgent_{false};
   SyncedMark mark_;

@@ -78,17 +78,17 @@ Status Node::Start() {
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// On a sole voter, waits until the node leads and has applied its log. Returns early if there are
-// other voters, or if the node needs an operator. On a full disk, returns as soon as reads can be
-// served; the node leads when there is space again.
+// If this node is the sole voter, waits until it has become leader and applied its log. Returns
+// early if there are other voters, or if the node needs an operator. If the disk is full, returns
+// as soon as reads can be served; the node becomes leader once there is space again.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
     driver_.Inspect([&](const Core& core, const Membership&) {
-      // A node that is recovering lost entries may only seem to be alone: its snapshot may predate
-      // the other voters.
+      // A node that is recovering lost entries must not assume that it is the sole voter: other
+      // voters may have joined after its snapshot was taken.
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
@@ -129,8 +129,8 @@ void Node::Stop() {
   checkpoints_.Stop();
   persister_.Stop();
 
-  // From now on the core reads entries itself, so that this thread can apply all that are
-  // committed.
+  // Stop the background fetcher. The core then reads the log synchronously, so that this thread can
+  // apply all committed entries.
   fetcher_.Stop();
   driver_.Update([](Core& core) { core.OnEntriesFetched(); });
   applier_.ApplyAll();

@@ -70,8 +70,8 @@ struct NodeStatus {
   std::vector<Core::PeerProgress> peers;  // empty unless leader
   uint64_t forwarded_bytes = 0;
   bool log_maybe_truncated = false;
-  bool diverged = false;   // The node keeps committed entries that its leader lacks.
-  bool stuck = false;      // The node applies no commands (poison_tracker.h).
+  bool diverged = false;   // This node has committed entries that its leader lacks.
+  bool stuck = false;      // A poison record has stopped the applier (poison_tracker.h).
   bool repairing = false;  // The node has lost data or has a damaged file.
   uint64_t damage_found = 0;
   uint64_t scrubs = 0;
@@ -85,13 +85,14 @@ class Node {
        std::function<Status()> flush_log, StateMachine* machine, Clock* clock);
   ~Node() { Stop(); }
 
-  // Call before Start. `schedule_apply(fast)` must arrange a call of ApplyCommitted on a worker, or
-  // on a net loop if `fast`. It is called from any thread, possibly while an earlier request is
-  // still pending.
+  // Sets the callback that schedules the applier; call before Start. `schedule_apply(fast)` must
+  // arrange for ApplyCommitted to run on a worker, or on a net loop if `fast` is true. Any thread
+  // may invoke the callback, even while an earlier request is still pending.
   void SetScheduler(std::function<void(bool fast)> schedule_apply) {
     schedule_apply_ = std::move(schedule_apply);
   }
-  // Call before Start, unless the node has no cluster. `peers` must outlive the node's threads.
+  // Must be called before Start, except on a standalone node. `peers` must outlive the node's
+  // threads.
   void SetPeers(Peers* peers);
 
   // Opens the core and starts the threads. A sole voter also elects itself and applies its whole
@@ -111,7 +112,7 @@ class Node {
   void WakeLog() { persister_.Wake(); }
   void ApplyCommitted(MayBlock may_block) { applier_.ApplyCommitted(may_block); }
   bool storage_failed() const { return driver_.storage_failed(); }
-  // Returns true while the remaining log space is reserved for writes that free space.
+  // Returns true while disk or log space is so low that writes that add data are refused.
   bool short_of_space() const {
     return checkpoints_.disk_full() || (checkpoints_.failed() && checkpoints_.log_crowded());
   }

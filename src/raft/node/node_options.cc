@@ -81,7 +81,8 @@ std::optional<config::Conflict> FindConflict(const Timeouts& timeouts) {
         fmt::format("must be at least two heartbeats (raft.heartbeat-ms {})", heartbeat),
         fmt::format("at least {}", 2 * heartbeat), "raft.heartbeat-ms"};
   }
-  // Nodes that all draw the same timeout would split their votes again and again.
+  // Require a range of election timeouts. If all nodes used the same timeout, they would split the
+  // vote again and again.
   if (max == 0 || max >= min + heartbeat) return std::nullopt;
   return config::Conflict{
       "raft.election-timeout-max-ms",

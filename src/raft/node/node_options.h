@@ -15,8 +15,8 @@
 namespace kiwi::raft {
 
 enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
-// How a leader proves that no other node leads: by its lease, which needs bounded clock drift, or
-// by asking a quorum.
+// How a leader confirms that it is still the leader before a read: by its lease, which requires
+// bounded clock drift, or by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
 
 // When checkpoints are written, and how fast. Changed at run time by
@@ -26,17 +26,19 @@ struct CheckpointPolicy {
   // state's size.
   uint64_t growth_bytes = 48ULL << 20;
   uint64_t growth_percent = 100;
-  uint64_t entries = 0;  // Also due after this many entries; 0: never.
-  // Beyond this size, proposals wait for the log to shrink, or fail if the last checkpoint failed.
+  uint64_t entries = 0;  // A checkpoint is also due after this many entries; 0: never.
+  // When the log exceeds this size, proposals wait for it to shrink, or fail if the last checkpoint
+  // failed.
   uint64_t log_max_bytes = 500ULL << 20;
-  // Rate limit for writing a checkpoint, exceeded if the log grows too fast. 0: none.
+  // Rate limit for writing a checkpoint; 0: unlimited. A checkpoint exceeds the limit if the log
+  // grows too fast.
   uint64_t bytes_per_second = 0;
 };
 
 struct NodeOptions {
   CoreOptions core;
   FsyncMode fsync = FsyncMode::kAlways;
-  bool log_on_disk = true;           // Without a disk, no entry ever counts as synced.
+  bool log_on_disk = true;           // If false, no entry ever counts as synced.
   size_t max_entry_bytes = 1 << 20;  // limit on the records batched into one entry
   CheckpointPolicy checkpoints;
   int64_t storage_retry_ms = 200;      // retry interval of a failed log
@@ -47,8 +49,8 @@ struct NodeOptions {
   EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
-  // Reads and writes wait this long for a leader. A write whose leader was lost waits twice as long
-  // for its outcome.
+  // How long reads and writes wait for a leader. If the leader is lost while a write is in flight,
+  // the write waits twice this long to learn its outcome.
   int64_t leader_wait_ms = 1500;
   size_t forward_window_bytes = 32 << 20;      // limit on forwarded writes in flight
   uint64_t disk_id = 0;                        // the log's InitialState::disk_id

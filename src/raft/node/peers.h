@@ -20,14 +20,14 @@ class Peers {
   // Sends the snapshot that this message offers, then calls Core::ReportSnapshot.
   virtual void SendSnapshot(Message message) = 0;
   // Sends proposals to the leader (forwarding.h), in order. An error means that they were not sent.
-  // On success they arrive, or Proposer::OnLinkDown is called.
+  // After a successful return, either they arrive or Proposer::OnLinkDown is called.
   virtual Status Forward(NodeId leader, std::string proposals) = 0;
-  // Sends refusals to the node that forwarded the proposals. They are lost if the connection
-  // breaks.
+  // Tells node `origin` which of its forwarded proposals were refused. The answer is lost if the
+  // connection breaks.
   virtual void AnswerForward(NodeId origin, std::string answer) = 0;
-  // Sets the nodes to stay connected to. Called at start, and whenever a new membership is durable.
-  // Removed nodes must stay connected until then, because after a restart this node could still
-  // need their votes.
+  // Sets the nodes to stay connected to. Called at startup, and whenever a new membership has
+  // become durable. A removed node must stay connected until its removal is durable, because after
+  // a restart this node could still need its vote.
   virtual void MembersChanged(const Membership& membership) = 0;
   // Sends the leader's reading of the replicated clock (entry_clock.h) to all members.
   virtual void BroadcastTime(int64_t /*leader_us*/) {}

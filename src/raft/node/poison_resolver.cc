@@ -73,8 +73,9 @@ void PoisonResolver::Resolve(Core& core) {
   const std::map<NodeId, PoisonReport> reports = FreshReports();
   const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), reports);
   const auto leader = reports.find(core.leader());
-  // A node that has asked for a snapshot receives no further entries. Count it as having seen them
-  // all, or it would withdraw the request when the leader advances.
+  // A node that has asked for a snapshot receives no further entries. Treat it as having seen the
+  // whole log; otherwise it would withdraw its snapshot request as soon as the leader applied more
+  // entries.
   const LogIndex seen = needs_snapshot_ ? kNoLimit : core.applied_index();
   needs_snapshot_ = leader != reports.end() && NeedsSnapshot(*hold_, seen, leader->second);
   if (std::exchange(obstacle_, verdict.obstacle) != obstacle_ && !obstacle_.empty()) {
@@ -82,8 +83,8 @@ void PoisonResolver::Resolve(Core& core) {
              hold_->position.ToString(), obstacle_);
   }
   waits_ = LeadsAndHasSeenAll(core) && !verdict.obstacle.empty();
-  // Hand over to a voter that has got past the record. Some may be unable to campaign, so try them
-  // in turn, with a pause between attempts.
+  // Transfer the leadership to a voter that has got past the poison record. Some of those voters
+  // may be unable to campaign, so try them in turn, with a pause between attempts.
   if (core.role() == Role::kLeader && !verdict.ahead.empty() &&
       clock_->MonotonicNs() >= next_handover_ns_) {
     next_handover_ns_ = clock_->MonotonicNs() + options_.isolated_after_ns();

@@ -1,5 +1,5 @@
-// Gets this node past a poison record, at which it has stopped applying (poison_tracker.h).
-// Exchanges reports with the other members, and acts on them: a leader logs a skip entry or
+// Gets this node past a poison record that has stopped its applier (poison_tracker.h). The resolver
+// exchanges reports with the other members, and acts on them: a leader logs a skip entry or
 // transfers the leadership, and a follower asks for a snapshot.
 #pragma once
 
@@ -20,7 +20,7 @@
 
 namespace kiwi::raft {
 
-// Thread-safe. Its lock is taken after the driver's.
+// Thread-safe. Lock order: the RaftDriver's lock first, then this class's lock.
 class PoisonResolver {
  public:
   // The collaborators must outlive every call.
@@ -35,11 +35,14 @@ class PoisonResolver {
   void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
   // Tick thread only.
   void Tick() KIWI_EXCLUDES(mu_);
-  // Ignores a malformed report.
+  // Handles a PoisonReport from another member. Malformed reports are ignored.
   void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
-  // Makes all nodes skip the record at `position`, on an operator's request, and waits for the
-  // commit. Errors: kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there,
-  // or a voter has got further; kUnknownOutcome: the outcome is unknown.
+  // Makes all nodes skip the record at `position`, on an operator's request, and waits until the
+  // skip entry commits. Errors:
+  //   - kNotLeader: this node is not the leader.
+  //   - kBusy: try again.
+  //   - kInvalidArgument: this node is not stuck at `position`, or a voter has got past it.
+  //   - kUnknownOutcome: the skip entry may or may not commit.
   Status SkipPoison(RecordPosition position) KIWI_EXCLUDES(mu_);
 
   // Returns true while a poison record keeps this node from applying commands, so that it must
@@ -53,8 +56,8 @@ class PoisonResolver {
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
   // Returns the position of the record at which this node is stuck, or an empty string.
   std::string StuckAt() const KIWI_EXCLUDES(mu_);
-  // Tells an operator why this node applies no commands. Returns an empty string if it does apply
-  // them.
+  // Returns a message for the operator that explains why this node has stopped applying commands,
+  // or an empty string if it has not stopped.
   std::string Explain() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -64,7 +67,8 @@ class PoisonResolver {
   };
 
   PoisonReport OwnReport() const KIWI_REQUIRES(mu_);
-  // Returns the reports that are younger than kReportLifeNs, and this node's own.
+  // Returns this node's own report, and the other members' reports that are younger than
+  // kReportLifeNs.
   std::map<NodeId, PoisonReport> FreshReports() const KIWI_REQUIRES(mu_);
   void Resolve(Core& core) KIWI_EXCLUDES(mu_);
   Status ProposeWithConsent(Core& core, RecordPosition position) KIWI_EXCLUDES(mu_);

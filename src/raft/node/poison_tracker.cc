@@ -10,8 +10,8 @@
 namespace kiwi::raft {
 namespace {
 
-// A node is stuck after this many failures in a row. A single failure may have a cause outside the
-// record.
+// A node counts as stuck after this many consecutive failures. One failure is not enough, because
+// the record may not have caused it.
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
@@ -46,9 +46,9 @@ std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, co
 
 ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
   ApplyMark mark = idle;
-  // A crash (`certain`) at or before the last run's record counts as a repeat, because memory may
-  // run out at a different record each time. A run that was killed in a slow record counts only if
-  // the record is the same.
+  // Decide whether this failure repeats the last run's. A crash (`certain`) counts as a repeat if
+  // it is at or before the last run's record, because memory may run out at a different record each
+  // time. Being killed during a slow record counts only if it is the same record.
   const bool again = certain ? position <= last_run.position : position == last_run.position;
   mark.position = position;
   mark.term = term;
@@ -103,8 +103,8 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   return verdict;
 }
 
-// The follower first waits for all entries that the leader has applied, because one of them may be
-// the record's skip entry.
+// The follower asks for a snapshot only after it has seen every entry that the leader has applied,
+// because one of those may be the poison record's skip entry.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }
@@ -142,8 +142,8 @@ bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
     return false;
   const LogIndex index = last_run_.position.index;
   if (entry.index > index) return MayDropDisk(entry) && !std::exchange(disk_left_, true);
-  // If an operator has accepted a loss of entries, the log may lack the marked one. The node is
-  // then no longer stuck.
+  // Stay stuck only while the log can still contain the marked entry. That entry may be gone if an
+  // operator has accepted a loss of entries.
   stuck_ = entry.index == index ? entry.term == last_run_.term : entry.term <= last_run_.term;
   return !stuck_ || entry.index == index;
 }

@@ -37,13 +37,13 @@ namespace kiwi::raft {
 // Records where the applier has crashed or hung. Each run of a node (one lifetime of its process)
 // stores a mark for the next run.
 struct ApplyMark {
-  RecordPosition position;  // The record in which the run has failed.
-  Term term = 0;            // The term of its entry.
+  RecordPosition position;  // The record that the run was applying when it failed.
+  Term term = 0;            // The term of the entry that contains the record.
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
   bool stuck = false;       // The next run must not try the record.
-  bool proof = false;       // No run has finished the record.
-  // Index and term of the newest skip entry. The next run scans ahead to it before applying
-  // anything.
+  bool proof = false;       // True if it is certain that no run has finished the record.
+  // Index and term of the newest skip entry. The next run scans the log up to that entry before it
+  // applies anything.
   LogIndex poison_skip_index = 0;
   Term poison_skip_term = 0;
 };
@@ -61,21 +61,22 @@ struct MarkRule {
 };
 
 struct RecordSummary {
-  std::string command;    // Empty if the record was not seen yet.
-  bool internal = false;  // Logged by the server itself, which may depend on it.
+  std::string command;  // Empty if the record was not seen yet.
+  // True if the server logged the record for its own use, and may depend on it being applied.
+  bool internal = false;
 };
 
 // The reason why a node applies no commands.
 struct Hold {
-  // The record at which the node is stuck. If the node has instead executed a skipped record, that
-  // record's skip entry.
+  // The position of the record at which the node is stuck. If the node is on hold because it
+  // executed a record that the cluster skipped, the position of the skip entry instead.
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
 };
 
-// A node's state regarding a poison record. A node on hold sends it to all members, which answer
-// with their own.
+// A node's status with respect to a poison record. A node on hold sends its report to all members,
+// and each replies with its own report.
 struct PoisonReport {
   uint64_t disk_id = 0;
   LogIndex applied = 0;
@@ -85,9 +86,9 @@ struct PoisonReport {
   bool executed_poison = false;
 
   bool holds() const { return stuck.index != 0 || executed_poison; }
-  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node has stopped
-  // applying, or has not yet applied the entry at `poison_skip_index`, because its snapshot would
-  // not get a peer past the poison record.
+  // Returns a copy of the report with `applied` set to `index`. Leaves `applied` unset if this node
+  // has stopped applying, or has not yet applied the entry at `poison_skip_index`. In both cases, a
+  // snapshot from this node would not get a peer past the poison record.
   PoisonReport WithApplied(LogIndex index, LogIndex poison_skip_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
@@ -96,17 +97,20 @@ struct PoisonReport {
 };
 
 struct PoisonVerdict {
-  std::vector<NodeId> ahead;  // Voters that have got past the record. One should lead.
-  std::string obstacle;       // Why only an operator may skip the record; empty if the leader may.
+  // Voters that have got past the record. One of them should become leader.
+  std::vector<NodeId> ahead;
+  // The reason why the leader may not skip the record automatically, so that an operator must
+  // decide. Empty if the leader may skip it.
+  std::string obstacle;
 };
 
-// Decides from the members' reports whether the record at which node `self` is stuck may be
-// skipped. `reports` must include the report of `self`. Only a leader that has applied or skipped
-// its whole log may act on the verdict.
+// Uses the members' reports to decide whether the cluster may skip the record that node `self` is
+// stuck at. `reports` must include that node's own report. Only a leader that has applied or
+// skipped its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
-// Returns true if a follower on hold, which has seen the log up to `seen`, can continue only from
-// its leader's snapshot.
+// Returns true if a follower on hold needs its leader's snapshot to continue. `seen` is the last
+// log index that the follower has seen.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 
 // Watches the committed entries during one run of the node, and decides whether they may be
@@ -119,22 +123,24 @@ class PoisonTracker {
   PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
                 bool log_complete);
 
-  // Returns the marks to store. The host must store rule().idle durably before it applies an entry
-  // or sends a report with `proof`. It must store it again after each On...() call below, unless
-  // OnCommitted returns false.
+  // Returns the rule that says which mark to store. The host must store rule().idle durably before
+  // it applies an entry or sends a report with `proof`. The host must store the mark again after
+  // each On...() call below, except after an OnCommitted call that returns false.
   MarkRule rule() const;
-  // Call once for each committed entry, in order, before it is applied or skipped. The host must
-  // skip the record that the entry names. Returns true if the mark must be stored again.
+  // Call once for each committed entry, in order, before it is applied or skipped. If it is a skip
+  // entry, the host must skip the record that it names. Returns true if the mark must be stored
+  // again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // These two report whether the log has all entries that this node ever applied. If it may not, an
-  // earlier run may have finished any record, so a failure never sets ApplyMark::proof.
+  // OnLogComplete and OnLogIncomplete tell the tracker whether the log still has every entry that
+  // this node ever applied. If entries may be missing, an earlier run may have finished any record,
+  // so a failure never sets ApplyMark::proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
   // Stops applying permanently, because this node was removed. The cluster skips poison records
   // without asking removed nodes, so this node must not execute any later record.
   void OnRemoved();
-  // Describes the record at which this node is stuck.
+  // Stores the summary of the record at which this node is stuck.
   void SetRecord(RecordSummary record) { record_ = std::move(record); }
 
   // Returns false while the host must skip entries.

@@ -61,7 +61,8 @@ void ProposalTracker::OnAppended(AppendedEntry entry) {
 
 std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex index,
                                                           Outcomes* outcomes) {
-  // An entry is lost if another one took its index, or if one of a later term committed before it.
+  // An appended entry is lost if a different entry has committed at its index, or if an entry of a
+  // later term has committed at a lower index.
   for (; !appended_.empty(); appended_.pop_front()) {
     AppendedEntry& entry = appended_.front().entry;
     if (KIWI_MUTANT(kDeposedEntriesLost) && !leads()) entry.term = 0;
@@ -76,8 +77,8 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
   return std::nullopt;
 }
 
-// The outcome of the entries up to `index` is unknown: the snapshot may contain them, or another
-// leader's instead.
+// The outcome of this node's appended entries up to `index` is unknown: the snapshot may contain
+// them, or another leader's entries instead.
 void ProposalTracker::OnSnapshotAccepted(LogIndex index, Outcomes* outcomes) {
   if (KIWI_MUTANT(kSnapshotKeepsAppended)) return;
   for (; !appended_.empty() && appended_.front().entry.index <= index; appended_.pop_front()) {

@@ -3,8 +3,8 @@
 //
 // A proposal is bound to the term in which it was appended or forwarded. Once a node sees an entry
 // of a later term without having seen the proposal, the proposal can never commit and may be
-// proposed again. If a connection breaks within a term, the follower resends its open proposals,
-// and the leader drops duplicates. See docs/decisions/044-invisible-failover.md.
+// proposed again. If a connection breaks within a term, the follower resends its unresolved
+// proposals, and the leader drops duplicates. See docs/decisions/044-invisible-failover.md.
 #pragma once
 
 #include <cstddef>
@@ -30,7 +30,7 @@ struct AppendedEntry {
   // decoding the entry, so the list must be complete or empty.
   std::vector<Proposal*> proposals;
   bool slow = false;   // A net loop must not apply the entry.
-  bool timed = false;  // Some proposal wants `times`.
+  bool timed = false;  // True if at least one proposal has log_times() to fill in.
   LogTimes times;
 };
 
@@ -38,7 +38,7 @@ struct AppendedEntry {
 // and hands each back exactly once. Times are monotonic nanoseconds.
 class ProposalTracker {
  public:
-  // Proposals that are no longer tracked although they were not seen to commit, oldest first.
+  // Proposals that the tracker has given up on without seeing them commit, oldest first.
   struct Outcomes {
     std::vector<Proposal*> lost;     // can never commit
     std::vector<Proposal*> unknown;  // may have committed, or may still commit
@@ -90,8 +90,8 @@ class ProposalTracker {
   // Stops tracking a proposal that the leader has refused, and returns it. Returns null if it is
   // not tracked, or was sent more than once.
   Proposal* OnRefused(uint64_t sequence);
-  // Marks all forwarded proposals as in doubt, because an unreadable answer of the leader may have
-  // refused any of them.
+  // Marks all forwarded proposals as in doubt. Call when the leader's answer cannot be decoded,
+  // because it may have refused any of them.
   void OnAnswerLost(int64_t now_ns);
   // Stops tracking the forwarded proposal whose records are being applied. Returns it, or null if
   // it is not tracked.
@@ -134,7 +134,7 @@ class ProposalTracker {
   // Highest sequence number received in this term, by node and run id.
   std::map<std::pair<NodeId, uint64_t>, uint64_t> highest_received_;
 
-  ForwardedMap forwarded_;  // by sequence number, so terms never decrease
+  ForwardedMap forwarded_;  // keyed by sequence number, and therefore also in term order
   uint64_t next_sequence_ = 1;
   size_t forwarded_bytes_ = 0;
   bool must_resend_ = false;

@@ -50,7 +50,8 @@ size_t Proposer::BatchBytesMax() const {
   return std::min<uint64_t>(options_.max_entry_bytes, parts_.checkpoints->AppendBudget());
 }
 
-// Bulk proposals do not wait after a failed checkpoint, because the log will not shrink.
+// Bulk proposals are not held back after a failed checkpoint, because they would wait for a log
+// that is not going to shrink.
 bool Proposer::holds_bulk() const {
   return leads_.load() && parts_.checkpoints->log_crowded() && !parts_.checkpoints->failed();
 }
@@ -103,8 +104,8 @@ bool Proposer::Batch(Core& core, const Round& round) {
 // Resends forwarded proposals that may have been lost. Returns false if no new proposal may be
 // forwarded now.
 bool Proposer::PrepareToForward() {
-  // Refuse proposals that were forwarded to this node while it led. Their nodes retry them with the
-  // new leader.
+  // Refuse proposals that other nodes forwarded while this node was the leader. Those nodes retry
+  // them with the new leader.
   std::vector<Proposal*> remote;
   queue_.TakeRemote(&remote);
   FailAll(remote, ProposalError::kNotLeader);
@@ -125,7 +126,9 @@ bool Proposer::PrepareToForward() {
     tracker_.OnResent(open);
   }
   if (tracker_.forwarded_bytes() <= options_.forward_window_bytes) return true;
-  leaderless_since_ns_.reset();  // The queue waits for the window, not for a leader.
+  // Stop the no-leader timeout: the proposals are now waiting for room in the forwarding window,
+  // not for a leader.
+  leaderless_since_ns_.reset();
   blocked_ = true;
   return false;
 }
@@ -133,8 +136,8 @@ bool Proposer::PrepareToForward() {
 Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
   size_t throttled_bytes_max = SIZE_MAX;
   if (tracker_.leads()) {
-    // Set throttled_ before reading the applied index, so that an applier that finishes meanwhile
-    // wakes the log thread.
+    // Set throttled_ before reading the applied index. If the applier advances in between, it then
+    // sees the flag and wakes the log thread.
     throttled_ = true;
     throttled_bytes_max = throttle_.Room(parts_.applied->index());
   }
@@ -158,12 +161,13 @@ Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
 }
 
 void Proposer::Append(Core& core, const Round& round, Draft draft) {
-  // The core refuses while too much is uncommitted, and while it transfers the leadership.
+  // The core refuses proposals while too much data is uncommitted, and during a leadership
+  // transfer.
   if (const Status status = core.CanPropose(kEnvelopeBytesMax + draft.bytes); !status.ok()) {
     Requeue(draft.proposals);
     if (status.code() == StatusCode::kNotLeader) return WaitForLeader();
-    // With peers, wait for a tick. Without peers, the next log write commits entries and so frees
-    // space.
+    // With peers, pause batching until the next tick. Without peers there is no need to pause,
+    // because the next log write commits entries and so makes room.
     blocked_ = peers_ != nullptr;
     return;
   }
@@ -189,8 +193,8 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     }
   });
 
-  // Copy may have released the locks. The timestamp and the forwarded proposals are valid only in
-  // their term.
+  // Copy may have released the locks, so check that the term is unchanged. The entry's timestamp
+  // and its forwarded proposals are valid only in the term in which the entry was built.
   Result<ProposeResult> proposed = Status(StatusCode::kNotLeader, "the term is over");
   if (core.term() == entry.term) proposed = core.Propose(std::move(payload));
   if (!proposed.ok()) {
@@ -232,8 +236,8 @@ void Proposer::Forward(const Round& round, Draft draft) {
   tracker_.OnForwarded(numbered);
 }
 
-// Runs `copy`. For a large one, releases mu_ and the core's lock meanwhile, so the caller must
-// check the term again.
+// Runs `copy`. If `bytes` is large, releases mu_ and the core's lock during the copy, so the caller
+// must check the term again afterwards.
 void Proposer::Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) {
   if (bytes < kLargeCopyBytes) return copy();
   mu_.Unlock();
@@ -311,8 +315,8 @@ void Proposer::OnApplied(Term term) {
   ProposalTracker::Outcomes outcomes;
   tracker_.OnApplied(term, &outcomes);
   Settle(outcomes);
-  // Resume batching, which a late refusal from the former leader may have blocked after the new
-  // leader became known.
+  // Resume batching. A late refusal from the former leader may have blocked it even though the new
+  // leader was already known.
   Unblock();
 }
 
@@ -398,8 +402,8 @@ bool Proposer::IsWorthRetrying(ProposalError refusal) {
   if (refusal != ProposalError::kStorage) {
     return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown;
   }
-  // A leader whose disk has failed normally hands over, so retry, but only for leader_wait_ns: all
-  // disks may have failed.
+  // A leader whose disk has failed normally transfers the leadership, so retry. Give up after
+  // leader_wait_ns, because the disks of all nodes may have failed.
   const int64_t now_ns = parts_.clock->MonotonicNs();
   if (!leader_disk_failed_since_ns_) leader_disk_failed_since_ns_ = now_ns;
   return now_ns - *leader_disk_failed_since_ns_ < options_.leader_wait_ns();

@@ -45,8 +45,8 @@ class PriorityThrottle {
   void NoteCommitted(int64_t ns) {
     average_commit_ns_ += (std::min(ns, kLongestNs) - average_commit_ns_) / 8;
   }
-  // Returns how many more low-priority bytes may be batched. The unapplied total is limited to what
-  // keeps the applier busy for the duration of one commit.
+  // Returns how many more bytes of low-priority writes may be batched. The unapplied bytes are
+  // limited to about as many as the applier can process within one commit latency.
   size_t Room(LogIndex applied) {
     while (!entries_.empty() && entries_.front().index <= applied) {
       bytes_ -= entries_.front().bytes;
@@ -77,7 +77,8 @@ class PriorityThrottle {
   int64_t average_commit_ns_ = 0;
 };
 
-// Thread-safe. Its lock is taken after the core's, and Proposal::Failed may run under both.
+// Thread-safe. Lock order: the core's lock first, then mu_. Proposal::Failed may be called with
+// both held.
 class Proposer final : public ForwardedProposals {
  public:
   // The objects pointed to must outlive the proposer.
@@ -91,9 +92,9 @@ class Proposer final : public ForwardedProposals {
   };
   // Arguments of one call of Batch.
   struct Round {
-    // The leader has applied all entries of earlier terms.
+    // True if the leader may append, because it has applied all entries of earlier terms.
     bool may_append = false;
-    // The caller may be a net loop, so large and bulk proposals must wait.
+    // True if the caller may be a net loop. Large and bulk proposals then stay queued.
     bool inline_caller = false;
     // Runs its argument without the core's lock, so that a long copy delays no heartbeat.
     FunctionRef<void(FunctionRef<void()>)> unlocked;
@@ -141,8 +142,8 @@ class Proposer final : public ForwardedProposals {
   void Unblock();
 
   // Fails proposals that have waited too long, and retries the others. While the node is
-  // `catching_up` with committed entries, proposals with an unknown outcome keep waiting, because
-  // those entries may reveal it.
+  // `catching_up` with committed entries, proposals that are in doubt keep waiting, because those
+  // entries may reveal their outcome.
   void Tick(bool catching_up) KIWI_EXCLUDES(mu_);
   // Makes Propose fail with `error` (kStorage or kShutdown), or succeed again if it is nullopt.
   // kShutdown is final.
@@ -181,7 +182,7 @@ class Proposer final : public ForwardedProposals {
   std::atomic<std::optional<ProposalError>> refusal_{std::nullopt};
   std::atomic<bool> leads_{false};
   std::atomic<bool> blocked_{false};    // Batching waits for the next tick, or for Unblock.
-  std::atomic<bool> throttled_{false};  // Less urgent proposals wait for the applier.
+  std::atomic<bool> throttled_{false};  // Low-priority proposals wait for the applier to catch up.
   std::atomic<bool> resend_due_{false};
   std::atomic<uint64_t> entries_proposed_{0};
   Term applied_term_ = 0;  // Applier only.

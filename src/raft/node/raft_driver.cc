@@ -51,7 +51,7 @@ Status RaftDriver::Open(Peers* peers) {
 
   log_maybe_truncated_ = core_->log_maybe_truncated();
   if (retired()) core_->Retire();
-  // If the campaign cannot begin yet, a later tick begins it.
+  // A sole voter campaigns at once. If that is not possible yet, a later tick starts the campaign.
   if (core_->votes_alone()) (void)core_->Campaign();
   if (peers_ != nullptr) peers_->MembersChanged(membership_);
   return {};
@@ -96,7 +96,8 @@ PendingActions RaftDriver::ProcessReady() {
   NoteLogState();
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
-    if (peers_ != nullptr) CatchUpTicks();  // Check the lease against the current time.
+    // Deliver missed ticks first, so that the lease is checked against the current time.
+    if (peers_ != nullptr) CatchUpTicks();
     parts_.reads->Ask(*core_);
     while (core_->HasReady()) TakeReady();
   }
@@ -170,8 +171,8 @@ void RaftDriver::Send(std::vector<Message> messages) {
   }
 }
 
-// Tells the proposer when the leader or the term changes. The term counts too, because a node can
-// be re-elected.
+// Tells the proposer when the leader or the term changes. The term matters too, because the same
+// leader can be re-elected in a new term.
 void RaftDriver::NoteLeader() {
   // A diverged node would never apply the writes that it forwards, so it acts as if it had no
   // leader.
@@ -208,8 +209,8 @@ void RaftDriver::NoteLogState() {
            core_->commit_index(), core_->leader());
 }
 
-// Lets a new leader build entries once it has applied those of earlier terms. It must wait for
-// that, because its timestamps continue from theirs.
+// Lets a new leader start building entries once it has applied all entries of earlier terms. It
+// must wait until then, because its timestamps continue from the last of those entries.
 void RaftDriver::BeginLeading() {
   const Term term = core_->term();
   if (core_->role() != Role::kLeader || leading_term_ == term || parts_.applied->term() != term)
@@ -401,8 +402,8 @@ void RaftDriver::SetStorageStatus(const Status& status) {
   MutexLock lock(mu_);
   const bool failed_before = !std::exchange(storage_status_, status).ok();
   if (status.ok()) {
-    // Accept proposals first, so that a thread that sees storage_failed() turn false can write at
-    // once.
+    // Let the proposer accept proposals before clearing storage_failed_, so that a thread that sees
+    // the flag cleared can write at once.
     parts_.proposer->SetRefusal(std::nullopt);
     storage_failed_.store(false);
     KIWI_LOG(kInfo, "the Raft log can be written again, accepting writes");
@@ -461,7 +462,8 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
   // A member has a new disk. Close its old connection now, or the core would credit the old disk's
   // acknowledgements to the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
-  log_work_.AddMembership(*next);  // Calls MembersChanged once the membership is durable.
+  // Peers::MembersChanged is called once this membership is durable.
+  log_work_.AddMembership(*next);
   // End the lease of the old membership before a new member can acknowledge a write.
   PublishLease();
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,

@@ -35,7 +35,8 @@ struct Committed {
   Entry entry;
   // The entry's proposals, if this node built the entry as leader.
   std::optional<AppendedEntry> own;
-  // If not null, the received data of `snapshot`, which must be installed. `entry` is then unused.
+  // If not null, this item is a snapshot to install: `stage` holds the received data, `snapshot`
+  // holds the metadata, and `entry` is unused.
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
 
@@ -92,7 +93,8 @@ class RaftDriver {
   // Runs `change` under the lock, after passing any missed ticks to the core, and then processes
   // the resulting Readys.
   void Update(FunctionRef<void(Core&)> change) KIWI_EXCLUDES(mu_);
-  // Runs `look` under the lock. The membership is at least as new as the applied entries.
+  // Runs `look` under the lock. The membership passed to it includes at least all applied
+  // membership changes.
   void Inspect(FunctionRef<void(const Core&, const Membership&)> look) const KIWI_EXCLUDES(mu_);
   void Dispatch(const PendingActions& actions) KIWI_EXCLUDES(mu_);
   NodeId leader() const { return leader_.load(std::memory_order_acquire); }
@@ -105,21 +107,21 @@ class RaftDriver {
   // follower needs a newer snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
   void Step(Message message) KIWI_EXCLUDES(mu_);
-  // Offers the core a received snapshot with the message that announced it. Calls NotTaken on the
-  // stage if the core declines.
+  // Offers a received snapshot to the core, along with the message that announced it. Calls
+  // stage->NotTaken() if the core declines.
   Status OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) KIWI_EXCLUDES(mu_);
   // Calls the waiter once a linearizable read may run on this node, or the wait has timed out.
   void AwaitRead(ReadWaiter* waiter) KIWI_EXCLUDES(mu_);
-  // Leaves the cluster permanently. Afterwards the node knows no leader, and neither votes,
-  // acknowledges, commits, proposes nor serves linearizable reads. It still applies committed
+  // Leaves the cluster permanently. Afterwards the node knows no leader. It does not vote,
+  // acknowledge, commit, propose or serve linearizable reads, but it still applies committed
   // entries and writes checkpoints. May be called before Open, but not from a method of Peers.
   void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
   // Fails all waiting reads and all queued or forwarded proposals. Call when no other node will
   // answer them.
   void RefuseClients() KIWI_EXCLUDES(mu_);
-  // See Core::ProposeConfChange. The change takes effect when the returned index is applied, unless
-  // an entry of another term has replaced it.
+  // See Core::ProposeConfChange. The change takes effect when its entry, at the returned index, is
+  // applied. It is lost if an entry of another term replaces that entry.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change) KIWI_EXCLUDES(mu_);
 
   // --- For the log's owner only ---
@@ -134,14 +136,14 @@ class RaftDriver {
   void SetStorageStatus(const Status& status) KIWI_EXCLUDES(mu_);
   Status storage_status() const KIWI_EXCLUDES(mu_);
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
-  // Returns true while the log may lack acknowledged entries, until a leader has caught this node
-  // up.
+  // Returns true if the log may have lost acknowledged entries. Stays true until this node has
+  // caught up with a leader.
   bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
 
   // --- For the applier only ---
   // Swaps the committed entries into `out`, which must be empty.
   void TakeCommitted(std::deque<Committed>* out) KIWI_EXCLUDES(mu_);
-  // Returns true if the change has removed this node.
+  // Applies a membership change. Returns true if the change has removed this node.
   bool ApplyConfChange(const Entry& entry) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
   // Tells the core that the entries up to `index` are applied or skipped. The caller must Dispatch

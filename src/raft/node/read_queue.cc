@@ -79,8 +79,8 @@ void ReadQueue::TakeAll(std::vector<ReadWaiter*>* out) {
 
 namespace {
 
-// Once a read knows its index, it waits this many times leader_wait_ms for the node to apply that
-// index.
+// Once a read's index is confirmed, the read waits up to kCatchUpFactor * leader_wait_ms for this
+// node to apply that index.
 constexpr int64_t kCatchUpFactor = 20;
 
 }  // namespace

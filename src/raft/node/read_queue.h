@@ -1,7 +1,7 @@
-// Decides when a read on this node is linearizable, and holds reads until then. The leader first
-// confirms the index that they must see, by its lease or by asking a quorum (ReadIndex). Then the
-// state machine must apply up to that index. One ReadIndex request, called a question here, serves
-// all reads that are waiting when it is asked.
+// Decides when a read on this node is linearizable, and holds reads until then. First the leader
+// confirms the log index that the reads must see, using its lease or asking a quorum (ReadIndex).
+// Then the state machine must apply the log up to that index. One ReadIndex request, called a
+// question here, serves all reads that are waiting when it is sent.
 //
 // The answers also prove how fresh this node's state is (docs/decisions/017): the index in an
 // answer covers every write acknowledged before the question was asked. Reads that accept slightly
@@ -26,8 +26,8 @@ namespace kiwi::raft {
 // How a read was proven to see all earlier writes.
 enum class ReadProof : uint8_t { kLease, kQuorum };
 
-// The node calls either ReadReady or ReadRefused, once, on any thread. The waiter may be destroyed
-// from then on.
+// A read that waits until it may run. The node calls either ReadReady or ReadRefused, once, on any
+// thread. The waiter may be destroyed from then on.
 class ReadWaiter {
  public:
   virtual ~ReadWaiter() = default;
@@ -56,8 +56,8 @@ class ReadQueue {
   // Asks for a ReadIndex request even if no read is waiting, to advance fresh_ns(). Does nothing
   // while a request is outstanding.
   void Refresh() { refresh_ = asked_.empty(); }
-  // Returns true if a read or a refresh needs a ReadIndex request, and not too many requests are
-  // unanswered.
+  // Returns true if a ReadIndex request should be sent now: a read or a refresh needs one, and the
+  // limit on unanswered requests has not been reached.
   bool WantsToAsk() const {
     return (!new_.empty() && asked_.size() < kQuestionsMax) || (refresh_ && asked_.empty());
   }
@@ -71,8 +71,8 @@ class ReadQueue {
   // at `now_ns`.
   void ConfirmNew(LogIndex index, int64_t now_ns);
   void TakeReady(LogIndex applied, std::vector<Ready>* out);
-  // Returns the time up to which all acknowledged writes are known to be applied on this node, or
-  // kNever.
+  // Returns a time such that this node has applied every write acknowledged before it, or kNever if
+  // no such time is known.
   int64_t fresh_ns() const { return fresh_ns_; }
   // Takes the reads that arrived before `since_ns`, and either have no confirmed index yet or are
   // not patient().
@@ -139,7 +139,7 @@ class ReadIndexTracker {
   // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns`
   // ago.
   Freshness CheckFreshness(int64_t staleness_ns);
-  // Returns a commit index at least as high as any that this node has sent to another.
+  // Returns a commit index that is at least as high as any that this node has sent to a peer.
   LogIndex commit_index() const { return commit_index_.load(std::memory_order_acquire); }
   void SetMode(ReadMode mode) { mode_.store(mode); }
   ReadMode mode() const { return mode_.load(); }
@@ -163,8 +163,8 @@ class ReadIndexTracker {
   void TakeAll(FinishedReads* finished) { queue_.TakeAll(&finished->refused); }
 
  private:
-  // Value of read_until_ns_ for a sole member. Its reads check neither a lease nor the commit
-  // index, because no other node acknowledges writes.
+  // Value of read_until_ns_ when this node is the only member. Reads then check neither a lease nor
+  // the commit index, because no other node acknowledges writes.
   static constexpr int64_t kAlways = std::numeric_limits<int64_t>::max();
   // Value of read_until_ns_ for a sole voter with learners. Learners reply to clients' writes too,
   // so reads must still wait until the commit index is applied.

@@ -1,4 +1,5 @@
-// Counts the members that have a log position, for WAIT, WAITAOF and min-replicas-to-write.
+// Counts the members that have reached a given log index, for WAIT, WAITAOF and
+// min-replicas-to-write.
 #pragma once
 
 #include <cstddef>
@@ -37,18 +38,18 @@ class ReplicaProgress {
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Returns the other members' acknowledged log positions. Only the leader knows them. Other nodes
-  // report half of the voters as up to date, because at least that many replicas have every
-  // committed entry.
+  // Returns the log positions that the other members have acknowledged. Only the leader knows
+  // these. On any other node, the result shows half of the voters as up to date, because at least
+  // that many replicas have every committed entry.
   Replicas Acknowledged() const;
   // Returns the log positions that the other members have reported as synced, on their current
   // connections.
   Replicas Synced() const KIWI_EXCLUDES(mu_);
-  // Requests the synced position of each member that is not known to have synced the log up to
-  // `wanted`.
+  // Asks the other members how far they have synced their logs. Skips members that are already
+  // known to have synced up to `wanted`.
   void AskSynced(LogIndex wanted) KIWI_EXCLUDES(mu_);
-  // Returns the index of the last committed entry that is synced on this node. If it is below
-  // `wanted`, also schedules a sync within a second, in every fsync mode.
+  // Returns the index of the last committed entry that is synced on this node. If that index is
+  // below `wanted`, also schedules a sync within a second, whatever the fsync mode.
   LogIndex OwnSyncedIndex(LogIndex wanted);
   // Returns true if a majority of the voters is known to have synced the log up to `index`, or if
   // the log is not on a disk. Otherwise asks the members, so that a later call can succeed. Call

@@ -19,11 +19,13 @@
 
 namespace kiwi::raft {
 
-// A snapshot is a stream of opaque chunks from one node's state machine to another's, for a peer
-// that needs compacted entries (docs/formats.md, "Checkpoint, snapshot and backup").
+// A snapshot is a stream of opaque chunks from one node's state machine to another's. It is sent to
+// a peer that needs entries that have already been compacted (docs/formats.md, "Checkpoint,
+// snapshot and backup").
 
-// Reads a consistent view of the last durable checkpoint. A reader delays no checkpoint, but keeps
-// replaced data on disk, so destroy it soon. Not thread-safe.
+// Reads a consistent view of the last durable checkpoint. An open reader does not delay new
+// checkpoints, but it keeps superseded checkpoint data on disk, so destroy it soon. Not
+// thread-safe.
 class SnapshotReader {
  public:
   virtual ~SnapshotReader() = default;
@@ -36,9 +38,9 @@ class SnapshotReader {
   virtual uint64_t id() const = 0;
   // Returns the approximate size of the stream, to show progress.
   virtual uint64_t estimated_bytes() const = 0;
-  // Returns the chunk at `position`, which is 0 or the end of an earlier chunk. A stream is always
-  // cut into the same chunks, and an empty one ends it. Returns kInvalidArgument if no chunk begins
-  // at `position`.
+  // Returns the chunk at `position`, which must be 0 or the end of an earlier chunk. The chunk
+  // boundaries of a stream never change, and an empty chunk marks its end. Returns kInvalidArgument
+  // if no chunk begins at `position`.
   virtual Result<std::string> Read(uint64_t position) = 0;
 };
 
@@ -64,8 +66,8 @@ class SnapshotStage {
   // Returns true once the last chunk is written, and only Finish remains.
   virtual bool complete() const = 0;
   // Makes the snapshot durable and checks that it would load, while the current state stays in use.
-  // It takes about as long as a restart but little memory, so call it on a thread that may wait. On
-  // an error the snapshot cannot be used, and the current state is unchanged.
+  // This needs little memory but takes about as long as a restart, so call it on a thread that may
+  // block. On an error the snapshot cannot be used, and the current state is unchanged.
   virtual Status Finish() = 0;
   // Returns LogBatch::state_dir for the batch that records the snapshot. It is valid after Finish.
   virtual const std::string& state_dir() const = 0;
@@ -86,7 +88,7 @@ class AppliedState {
     term_.store(term, std::memory_order_relaxed);
     index_.store(index, std::memory_order_release);
   }
-  // Returns the previous level.
+  // Sets the feature level, and returns the previous one.
   uint64_t SetFeatureLevel(uint64_t level) { return feature_level_.exchange(level); }
 
  private:
@@ -95,9 +97,9 @@ class AppliedState {
   std::atomic<uint64_t> feature_level_{kBaseFeatureLevel};
 };
 
-// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far.
-// Returns the nanoseconds for which the checkpoint should pause. The checkpoint may call it again
-// during the pause.
+// A callback that paces a running checkpoint. It is called after each chunk with the uncompressed
+// bytes saved so far, and returns how many nanoseconds the checkpoint should pause. It may be
+// called again during the pause.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class StateMachine {
@@ -122,8 +124,9 @@ class StateMachine {
     return {};
   }
 
-  // Reserves memory for a forwarded proposal's growth(), or returns false. The caller releases it
-  // when the proposal ends. Both methods are thread-safe, and must not block.
+  // Reserves memory for a forwarded proposal's growth(), or returns false if there is not enough.
+  // The caller must call ReleaseMemory when the proposal ends. Both methods are thread-safe, and
+  // must not block.
   virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
   virtual void ReleaseMemory(uint64_t /*bytes*/) {}
 
@@ -143,8 +146,9 @@ class StateMachine {
   // These methods are optional, and serialised with Apply. Without them, a poison record stops the
   // node at every start.
 
-  // Stores rule.idle durably, and keeps `rule` to store rule.Failure() if Apply crashes or hangs.
-  // After an error the node applies nothing, and retries this call.
+  // Stores the mark rule.idle durably. Keeps `rule`, so that the mark rule.Failure() can be stored
+  // if Apply crashes or hangs. If this returns an error, the node stops applying and retries the
+  // call.
   virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
   // Describes one record of the entry. `record` is its number, as in RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }

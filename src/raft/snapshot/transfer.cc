@@ -55,7 +55,7 @@ class SnapshotSender {
   // next call is needed if no ack arrives, or kForever when idle.
   int64_t Poll(uint64_t bytes_per_second);
 
-  // Returns the lowest index of the snapshots being sent, or the maximum if there is none.
+  // Returns the lowest index of the snapshots being sent, or the maximum LogIndex if there is none.
   LogIndex LowestServedIndex() const;
   void AppendProgress(std::vector<SnapshotProgress>* out) const;
 
@@ -73,16 +73,17 @@ class SnapshotSender {
     std::unique_ptr<SnapshotReader> reader;
     SnapshotStream stream;
     uint64_t next = 0;               // position of the chunk to send
-    uint64_t acked = 0;              // position confirmed by the receiver
+    uint64_t acked = 0;              // position acknowledged by the receiver
     bool at_end = false;             // the chunk before `next` was the last one
-    std::deque<uint64_t> in_flight;  // end positions of unconfirmed chunks
-    // kKept: when to drop the reader. kBackoff: when to begin. Otherwise: when an ack is overdue
-    // (in kStreaming, only while chunks are unconfirmed).
+    std::deque<uint64_t> in_flight;  // end positions of unacknowledged chunks
+    // The deadline of the current phase. In kKept, the time to drop the reader; in kBackoff, the
+    // time to send Begin; in the other phases, the time at which an ack is overdue (in kStreaming,
+    // only while chunks are unacknowledged).
     int64_t due_ms = 0;
     int64_t backoff_ms = 0;     // length of the pause after the last failure
-    int64_t not_before_ms = 0;  // when backoff_ms has passed
+    int64_t not_before_ms = 0;  // the time at which the current backoff ends
     bool progressed = false;    // a chunk was accepted in this attempt
-    int again = 0;              // consecutive requests for the same position
+    int again = 0;              // consecutive kAgain acks for the same position
     int64_t started_unix_ms = 0;
   };
   using Peers = std::map<NodeId, Outgoing>;
@@ -91,7 +92,7 @@ class SnapshotSender {
   static bool Active(const Outgoing& out) { return out.phase != Phase::kKept; }
   Status Open(Outgoing* out);
   void SendBegin(NodeId peer, Outgoing* out);
-  // Returns true if a chunk was sent. Otherwise call again after *wait_ms.
+  // Returns true if a chunk was sent. Otherwise, the caller should retry after *wait_ms.
   bool SendChunk(NodeId peer, Outgoing* out, int64_t* wait_ms);
   bool Advance(NodeId peer, Outgoing* out, int64_t* wait_ms);
   void Accepted(NodeId peer, Outgoing* out, uint64_t position);
@@ -262,7 +263,8 @@ int64_t SnapshotSender::Poll(uint64_t bytes_per_second) {
   });
   int64_t wait = kForever;
   NodeId served = last_served_;
-  // Round-robin from the peer after the last one served, because the rate may allow only one chunk.
+  // Go round-robin, starting after the peer that was served last, because the rate limit may allow
+  // only one chunk per call.
   const auto serve = [&](Peers::iterator from, Peers::iterator to) {
     for (auto it = from; it != to; ++it) {
       int64_t peer_wait = kForever;
@@ -380,8 +382,8 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   KIWI_LOG(kWarn, "cannot send a snapshot, trying again later peer={} bytes={} error=\"{}\"", peer,
            out->acked, why.ToString());
   const int64_t now_ms = NowMs();
-  // Reset the backoff after progress, unless the transfer starts over (for example because the
-  // peer's disk is full).
+  // Reset the backoff if this attempt made progress. Keep it if the transfer must start from the
+  // beginning, for example because the peer's disk is full.
   if (std::exchange(out->progressed, false) && keep == Keep::kReader) out->backoff_ms = 0;
   out->backoff_ms =
       std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);
@@ -468,7 +470,8 @@ class SnapshotReceiver {
   Clock* const clock_;
   Incoming incoming_;  // valid only if incoming_.stage is set
   Term newest_term_ = 0;
-  // The last completed snapshot, in case its sender did not receive the answer.
+  // Identifies the last completed snapshot, so that the final ack can be repeated if the sender
+  // missed it.
   NodeId done_from_ = kNoNode;
   uint64_t done_id_ = 0;
 };
@@ -560,8 +563,8 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
   incoming_.heard_ms = NowMs();
   const uint64_t before = stage.position();
   if (request.position != before) {
-    // Ask only once: the chunks after a damaged one were already in flight, and all arrive at the
-    // wrong position.
+    // Request a resend only once. The chunks after a damaged one were already in flight, so they
+    // all arrive at the wrong position.
     if (!incoming_.asked_again) AskAgain();
     return;
   }
@@ -689,12 +692,12 @@ namespace {
 // Longest sleep while a transfer is active or may be resumed. The clock is polled because a test's
 // clock may jump.
 constexpr int64_t kWaitMaxMs = 100;
-// Limit for one peer's queued messages: window_chunks chunks, as many again that were in flight
-// when a damaged chunk made the peer resend, and a few Begins and acks.
+// Limit for one peer's queued messages. It allows for two windows of chunks, because one window may
+// still be in flight when a damaged chunk makes the peer resend, plus a few Begins and acks.
 constexpr size_t kInboxWindows = 2;
 constexpr size_t kInboxSpare = 16;
 constexpr size_t kInboxSpareBytes = 64 << 10;
-// Events handled between two rounds of sending.
+// Maximum number of events handled between two rounds of sending.
 constexpr int kEventsPerRound = 32;
 
 }  // namespace

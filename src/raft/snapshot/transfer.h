@@ -39,7 +39,8 @@
 
 namespace kiwi::raft {
 
-// Service kinds of a transfer: the sender's requests (Begin and Chunk), and the receiver's acks.
+// Service message kinds for snapshot transfers: the sender's requests (Begin and Chunk), and the
+// receiver's acks.
 inline constexpr ServiceKind kSnapshotRequestKind = kServiceBulk | 1;
 inline constexpr ServiceKind kSnapshotReplyKind = kSnapshotRequestKind | kServiceReply;
 
@@ -47,9 +48,9 @@ inline constexpr size_t kSnapshotChunkBytes = 256 << 10;
 
 struct SnapshotTransferOptions {
   NodeId self = kNoNode;
-  uint64_t bytes_per_second = 0;  // for all peers together; see SnapshotTransfer::SetRate
-  int window_chunks = 16;         // per peer, sent and not confirmed yet
-  // No new chunk is sent while more than this is waiting for the socket.
+  uint64_t bytes_per_second = 0;  // rate limit shared by all peers; see SnapshotTransfer::SetRate
+  int window_chunks = 16;         // maximum number of unacknowledged chunks per peer
+  // No new chunk is sent while more than this many bytes are queued for the socket.
   size_t unsent_max_bytes = 1 << 20;
   int64_t ack_timeout_ms = 10'000;  // The transfer fails if an ack takes longer.
   // Replaces ack_timeout_ms while the receiver syncs and checks the snapshot.
@@ -57,7 +58,7 @@ struct SnapshotTransferOptions {
   int64_t resume_ms = 60'000;      // how long both ends keep an interrupted transfer
   int64_t backoff_min_ms = 100;    // first pause before retrying a peer
   int64_t backoff_max_ms = 5'000;  // The pause doubles up to this, and resets on progress.
-  int damaged_max = 8;             // consecutive retries of one chunk
+  int damaged_max = 8;             // limit on consecutive retries of one damaged chunk
 };
 
 // The node's callbacks for SnapshotTransfer. They run on the transfer thread without the transfer's
@@ -72,10 +73,11 @@ class SnapshotHost {
   // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot
   // are compacted.
   virtual LogIndex FirstIndex() = 0;
-  // Hands over a received snapshot: SnapshotStage::Finish has succeeded, and message.snapshot ==
-  // stage->meta(). A host that returns ok must pass `message` to the core before any later message
-  // of that leader, because the leader now continues with the following entries. An error means
-  // that the snapshot is not wanted; the sender starts a new stream next time.
+  // Passes a received snapshot to the host. SnapshotStage::Finish has succeeded, and
+  // message.snapshot == stage->meta(). If the host returns ok, it must pass `message` to the core
+  // before any later message from the same leader, because that leader now sends the entries after
+  // the snapshot. An error means that the snapshot is not wanted; the sender starts a new stream
+  // next time.
   virtual Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) = 0;
 };
 
@@ -120,13 +122,15 @@ class SnapshotTransfer {
   // SnapshotHost::ReportSnapshot follows. If a transfer to that peer is already running, the
   // message is ignored, unless its term is newer and it replaces the old one.
   void Send(Message message);
-  // Stops all sending without calling ReportSnapshot, and closes the checkpoints kept open for
-  // resuming. Call when this node no longer leads, or the peers have changed.
+  // Stops all sending without calling ReportSnapshot, and closes the checkpoints that were kept
+  // open to resume transfers. Call when this node is no longer the leader, or the peers have
+  // changed.
   void CancelSending();
   // Called by the transport's handler for snapshot messages, and for broken streams.
   void OnService(NodeId from, ServiceKind kind, std::string&& payload);
   void OnServiceDown(NodeId peer, ServiceEnd end);
-  // 0 means unlimited. Other rates are raised to kMinBytesPerSecond, or receivers would time out.
+  // Sets the rate limit for sending; 0 means unlimited. A non-zero rate below kMinBytesPerSecond is
+  // raised to that minimum, because receivers would otherwise time out.
   void SetRate(uint64_t bytes_per_second);
   static constexpr uint64_t kMinBytesPerSecond = 64 << 10;
 
@@ -150,8 +154,10 @@ class SnapshotTransfer {
   struct PeerInbox {  // messages waiting from one peer
     size_t bytes = 0;
     size_t count = 0;
-    bool overflowed = false;          // a kOverflow is queued; new messages are dropped
-    std::array<bool, 2> down_last{};  // by ServiceEnd: nothing arrived after the queued kDown
+    bool overflowed = false;  // a kOverflow is queued; new messages are dropped
+    // Indexed by ServiceEnd. True if a kDown event is queued and no message has arrived since, so
+    // that a second kDown is unnecessary.
+    std::array<bool, 2> down_last{};
   };
 
   void Run();
@@ -166,7 +172,7 @@ class SnapshotTransfer {
   const size_t inbox_count_max_;
   std::atomic<uint64_t> rate_;
   std::atomic<LogIndex> lowest_served_;
-  // Used only by the thread.
+  // Used only by the transfer thread.
   std::unique_ptr<SnapshotSender> sender_;
   std::unique_ptr<SnapshotReceiver> receiver_;
 
@@ -174,7 +180,8 @@ class SnapshotTransfer {
   bool cancel_ KIWI_GUARDED_BY(mu_) = false;
   std::deque<Event> events_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, PeerInbox> inboxes_ KIWI_GUARDED_BY(mu_);  // peers with queued events
-  std::map<NodeId, Message> orders_ KIWI_GUARDED_BY(mu_);     // newest message for each peer
+  // The newest pending Send request for each peer.
+  std::map<NodeId, Message> orders_ KIWI_GUARDED_BY(mu_);
   size_t queued_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   std::vector<SnapshotProgress> progress_ KIWI_GUARDED_BY(mu_);
 

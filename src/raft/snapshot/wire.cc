@@ -12,7 +12,8 @@ Status Cut(const char* what) {
   return {StatusCode::kCorruption, std::string(what) + " of a snapshot transfer does not decode"};
 }
 
-// Followed by the Raft message or the chunk.
+// The header of an encoded request. The Raft message (kBegin) or the chunk data (kChunk) follows
+// it.
 struct RequestHead {
   SnapshotRequestType type{};
   SnapshotStream stream;

@@ -16,8 +16,9 @@ namespace kiwi::raft {
 // Identifies one attempt to send a snapshot. The sender chooses it, and the receiver repeats it in
 // each ack.
 struct SnapshotStream {
-  uint64_t id = 0;       // SnapshotReader::id()
-  uint64_t attempt = 0;  // number of the sender's Begin, to recognise late answers to earlier ones
+  uint64_t id = 0;  // SnapshotReader::id()
+  // counts the sender's Begin messages, so that acks for earlier attempts can be ignored
+  uint64_t attempt = 0;
   static auto Fields(auto& s) { return std::tie(s.id, s.attempt); }
   bool operator==(const SnapshotStream&) const = default;
 };
@@ -27,10 +28,10 @@ enum class SnapshotRequestType : uint8_t { kBegin = 1, kChunk = 2 };
 struct SnapshotRequest {
   SnapshotRequestType type = SnapshotRequestType::kBegin;
   SnapshotStream stream;
-  // kBegin
+  // Fields of a kBegin request:
   uint64_t estimated_bytes = 0;
   Message message;  // the core's kSnapshot message for this stream
-  // kChunk
+  // Fields of a kChunk request:
   uint64_t position = 0;
   std::string_view data;  // points into the decoded bytes
 };

@@ -210,9 +210,9 @@ void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string 
 // --- connections ---
 
 void CallHub::OnEstablished(Link& link) {
-  // The queue has no limits, so that it never accepts a head and then refuses its body. Begin and
-  // SendReply check kCallLaneBytes instead. Bodies are not compressed, because that would delay the
-  // heartbeats on this thread.
+  // The send queue has no limits, so that it never accepts a header and then refuses the matching
+  // body. Begin and SendReply check kCallLaneBytes instead. Bodies are not compressed, because that
+  // would delay the heartbeats on this thread.
   constexpr size_t kUnlimited = std::numeric_limits<size_t>::max();
   const SendQueueOptions queue = {.bytes_max = {kUnlimited, kUnlimited},
                                   .count_max = {kUnlimited, kUnlimited},
@@ -301,7 +301,8 @@ void CallHub::Tick(int64_t now_ms) {
              Status(StatusCode::kNetwork, "node " + address + " did not answer in time"));
     }
   }
-  // There may be a thousand links, so check and ping them less often than those of members.
+  // There may be a thousand call links, so check and ping them less often than the links between
+  // members.
   if (faults_.active() || now_ms - links_ticked_ms_ >= 2 * options_.ping_interval_ms)
     TickLinks(now_ms);
 }
@@ -319,7 +320,8 @@ void CallHub::TickLinks(int64_t now_ms) {
                  Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
     } else if (link.dialed() && channel->calls.empty() &&
                now_ms - channel->used_ms > options_.call_idle_ms) {
-      // Only the caller closes an idle connection, so that no request can be in flight.
+      // Only the calling side closes an idle connection, because only it knows that no request is
+      // in flight.
       link.Close(LinkError::kReset, Status(StatusCode::kAborted, "the connection is idle"));
     }
   }

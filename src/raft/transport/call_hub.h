@@ -1,5 +1,6 @@
-// Implements calls (calls.h), and owns their connections. These are separate from the links of
-// members, so they do not count against incoming_max, and cost no time while idle.
+// Implements request/reply calls between nodes (calls.h), and owns the connections that carry them.
+// Call connections are separate from the links between members, so they do not count against
+// incoming_max, and cost no time while idle.
 #pragma once
 
 #include <cstddef>
@@ -29,7 +30,8 @@ namespace kiwi::raft {
 // FailRemaining.
 class CallHub final : public Calls, private LinkOwner {
  public:
-  // The id that both ends of a call connection use. No member has it.
+  // The node id that both ends of a call connection use in the handshake. No member ever has this
+  // id.
   static constexpr NodeId kNonMember = ~NodeId{0};
 
   // The arguments must outlive the hub.
@@ -44,14 +46,14 @@ class CallHub final : public Calls, private LinkOwner {
   void Pump();
   bool WantsPump() const;
   void Tick(int64_t now_ms);
-  // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the open
-  // calls; call it afterwards.
+  // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the calls that
+  // are still open; call it after the loop has stopped.
   void StopTaking();
   void FailRemaining();
 
  private:
-  // Posts tasks to the loop until Close. Each Callee::Reply shares the mailbox, because it may
-  // outlive the hub.
+  // Posts tasks to the loop until Close is called. Each Callee::Reply shares ownership of the
+  // mailbox, because a reply callback may outlive the hub.
   class Mailbox {
    public:
     explicit Mailbox(net::Loop* loop) : loop_(loop) {}
@@ -64,7 +66,7 @@ class CallHub final : public Calls, private LinkOwner {
     net::Loop* loop_ KIWI_GUARDED_BY(mu_);
   };
   struct OpenCall {
-    CallRequest request;  // Its body is null once sent.
+    CallRequest request;  // request.body is null once the request has been sent.
     int64_t deadline_ms = 0;
     Done done;
   };
@@ -74,7 +76,7 @@ class CallHub final : public Calls, private LinkOwner {
   struct Header {
     uint64_t id = 0;
     CallService service = CallService::kIdentity;
-    NodeId from = kNoNode;  // The calling node if CallRequest::peer is set.
+    NodeId from = kNoNode;  // The caller's node id. Set only if CallRequest::peer is set.
     Verdict verdict = Verdict::kServed;
     std::string head = {};
 
@@ -83,11 +85,12 @@ class CallHub final : public Calls, private LinkOwner {
   // A connection and its open calls. It exists from the first attempt to connect. Calls to this
   // node itself use a channel without a link.
   struct Channel {
-    std::string address;  // empty if the other node has dialed
+    std::string address;  // empty if the other node opened the connection
     bool local = false;
     std::unique_ptr<Link> link;
     std::map<uint64_t, OpenCall> calls;  // by id, in call order
-    size_t waiting_bytes[2] = {};        // size of the bodies not yet queued, by `bulk`
+    // Total size of the request bodies that are not in the send queue yet, indexed by `bulk`.
+    size_t waiting_bytes[2] = {};
     std::optional<Header> announced[2];
     int64_t used_ms = 0;
   };

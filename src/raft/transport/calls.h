@@ -1,10 +1,10 @@
-// Calls are requests with one reply each, between any nodes and tools that share a secret. They go
-// to an address, regardless of node and cluster ids. See docs/formats.md, "Between nodes".
+// A call is a request with one reply, between any nodes or tools that share a secret. It is sent to
+// a network address, regardless of node and cluster ids. See docs/formats.md, "Between nodes".
 //
 // The first call to an address opens a connection, which stays open until it has been idle for a
-// while. A failed connection is not logged, and the next call retries at once. Requests with the
-// same value of `bulk` keep their order, and none is sent twice. Injected faults that apply to "any
-// node" also affect calls, except for a node's calls to its own announced address.
+// while. A connection failure is not logged, and the next call reconnects at once. Requests with
+// the same value of `bulk` keep their order, and none is sent twice. Injected faults that apply to
+// "any node" also affect calls, except for a node's calls to its own announced address.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +17,8 @@
 
 namespace kiwi::raft {
 
-// A request or a reply. The transport interprets neither part. They are separate so that adding a
-// small head does not copy a large body.
+// A request or a reply. The transport treats `head` and `body` as opaque. They are separate strings
+// so that adding a small head does not copy a large body.
 struct CallMessage {
   std::string head;
   std::string body;
@@ -52,17 +52,18 @@ class Callee {
 
 class Calls {
  public:
-  // If `sent` is false, the request has certainly not reached a callee, and never will.
+  // Receives the result of a call. If `sent` is false, the request has certainly not reached a
+  // callee, and never will.
   using Done = std::function<void(Result<CallMessage> reply, bool sent)>;
 
   virtual ~Calls() = default;
 
   // Call before the transport starts. The callee must live until the transport has stopped.
   virtual void SetCallee(CallService service, Callee* callee) = 0;
-  // Thread-safe. Calls `done` exactly once: on the transport's thread, during its Stop, or inline
-  // if it has stopped. Errors: kBusy if too much is queued for the address, kConfig if a handshake
-  // fails or the service has no callee, kInvalidArgument if the body is too long, and otherwise
-  // kNetwork.
+  // Sends a request; thread-safe. Calls `done` exactly once: on the transport's thread, during the
+  // transport's Stop, or inline if the transport has already stopped. Errors: kBusy if too much is
+  // queued for the address, kConfig if a handshake fails or the service has no callee,
+  // kInvalidArgument if the body is too long, and otherwise kNetwork.
   virtual void Call(CallRequest request, Done done) = 0;
 };
 

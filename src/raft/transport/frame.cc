@@ -122,14 +122,14 @@ namespace {
 constexpr size_t kSliceBytes = 16 << 10;
 constexpr size_t kSlots = 4;
 constexpr size_t kKeptBytesMax = 1 << 20;
-// Frames sent uncompressed after one that did not compress.
+// After a frame fails to compress, this many frames are sent without trying to compress them.
 constexpr int kSkipIncompressible = 15;
 // Maximum size of an encoded entry's header: term, index, type and length.
 constexpr size_t kEntryHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
 // Counted for each entry against the size limit, because even an empty entry costs memory.
 constexpr size_t kEntryOverhead = 64;
-// AppendPiece reserves up to this much in advance. Beyond that, it reserves only in proportion to
-// the data that have arrived.
+// AppendPiece reserves up to this many bytes in advance. Beyond that, it reserves only in
+// proportion to the data already received.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 8;
 
@@ -285,7 +285,8 @@ void AppendPiece(std::string_view piece, size_t whole, std::string* out) {
   const size_t needed = out->size() + piece.size();
   if (out->capacity() < needed) {
     size_t room = std::max({kFreeRoom, kRoomPerByteHeld * out->size(), needed});
-    if (room >= whole / 2) room = std::max(whole, needed);  // Avoids a last, large copy.
+    // Reserve the full size now, to avoid a large reallocation near the end.
+    if (room >= whole / 2) room = std::max(whole, needed);
     out->reserve(room);
   }
   out->append(piece);

@@ -27,9 +27,9 @@ enum class FrameType : uint8_t {
   kProof,
   kIdentity,
   kWelcome,
-  kRefuse,   // replaces any handshake frame; the connection then closes
+  kRefuse,   // may be sent instead of any handshake frame; the connection then closes
   kPing,     // any payload
-  kPong,     // the ping's payload
+  kPong,     // echoes the ping's payload
   kMessage,  // a Raft message without entries; with kFrameMore, kEntries frames follow
   kEntries,
   kService,
@@ -44,7 +44,9 @@ enum FrameFlags : uint8_t {
 struct Frame {
   FrameType type = FrameType::kPing;
   uint8_t flags = 0;
-  uint8_t kind = 0;        // kService: its kind; kIdentity: the StreamKind; kRefuse: the Refusal
+  // The ServiceKind of a kService frame, the StreamKind of a kIdentity frame, or the Refusal of a
+  // kRefuse frame.
+  uint8_t kind = 0;
   uint32_t raw_bytes = 0;  // uncompressed size; only with kFrameLz4
   std::string_view payload;
 };
@@ -66,8 +68,8 @@ class FrameHeader {
 void AppendFrame(const Frame& frame, std::string* out);
 
 struct ParsedFrame {
-  size_t bytes = 0;   // size in the input; 0: incomplete
-  size_t wanted = 0;  // if incomplete: the size needed
+  size_t bytes = 0;   // the frame's size in the input; 0 if the frame is incomplete
+  size_t wanted = 0;  // for an incomplete frame, the input size needed to continue
   Frame frame;        // its payload points into the input
 };
 // Parses the frame at the start of `in`. Returns kCorruption if the payload is longer than
@@ -76,7 +78,7 @@ Result<ParsedFrame> ParseFrame(std::string_view in, size_t payload_bytes_max);
 
 // Returns the uncompressed payload, which points into the frame or into *scratch.
 Result<std::string_view> FramePayload(const Frame& frame, std::string* scratch);
-// Returns false if compression saves less than an eighth.
+// Compresses `raw` into *out with LZ4. Returns false if that saves less than an eighth of the size.
 bool CompressPayload(std::string_view raw, std::string* out);
 
 enum class StreamKind : uint8_t { kMessages = 1, kService = 2, kCalls = 3 };
@@ -86,7 +88,7 @@ inline constexpr size_t kHandshakeBytesMax = 512;
 
 struct BodyOptions {
   size_t frame_bytes = 256 << 10;
-  size_t compress_min_bytes = 64 << 10;  // 0: never
+  size_t compress_min_bytes = 64 << 10;  // smallest body to compress; 0: never compress
 };
 
 // A range of bytes, and the owner that keeps them alive.
@@ -95,15 +97,16 @@ struct SharedBytes {
   std::string_view bytes;
 };
 
-// The entries of an append message, which are encoded, split into frames, checksummed and
-// compressed once for all peers. Large payloads are sent without copying. Transport's thread only.
+// The encoded entries of an append message. They are split into frames, checksummed and compressed
+// only once, and the result is shared by all peers. Large payloads are sent without copying. Used
+// only on the transport's thread.
 class EntriesBody {
  public:
   // `entries` must not be empty.
   EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options);
 
   struct FramePieces {
-    std::vector<SharedBytes> pieces;  // header first
+    std::vector<SharedBytes> pieces;  // the frame header, then the payload pieces
     size_t raw_bytes = 0;             // uncompressed size of the frame's payload
   };
   // Returns frame i, or null after the last one. A frame is created on its first use and kept as
@@ -118,8 +121,8 @@ class EntriesBody {
   FramePieces MakeFrame();
 
   const BodyOptions options_;
-  // Holds() compares these fields. Keeping the Entry objects alive keeps their payload addresses
-  // from being reused.
+  // Holds() compares its argument with these fields. Keeping the Entry objects alive prevents their
+  // payload addresses from being reused.
   const Entry first_;
   const Entry last_;
   const size_t count_;
@@ -167,7 +170,7 @@ class EntriesReader {
   const size_t bytes_max_;
   std::vector<Entry> entries_;
   size_t bytes_ = 0;  // estimated memory of the entries
-  std::string head_;  // header of an entry that continues in the next frame
+  std::string head_;  // partial entry header, completed by the next frame
   bool in_payload_ = false;
   Entry entry_;
   size_t missing_ = 0;  // bytes of entry_'s payload still to come

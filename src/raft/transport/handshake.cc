@@ -52,7 +52,7 @@ std::string Handshake::Write(FrameType type, uint8_t kind, std::string_view cont
     default:
       awaited_ = FrameType::kWelcome;
   }
-  if (secret_ == nullptr) return payload;  // An unproven dialer learns nothing.
+  if (secret_ == nullptr) return payload;  // Reveal nothing to an unauthenticated dialer.
   payload = content;
   return payload + Mac(*secret_, side_, type, kind, wanted_, content);
 }
@@ -99,7 +99,8 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
       return content;
     return Refused("the peer has another raft.secret");
   }
-  // Try all combinations without stopping at a match, so that timing reveals nothing.
+  // Try every combination of secret and node id without stopping at a match, so that timing reveals
+  // nothing.
   const NodeId self = wanted_;
   for (const std::string& secret : secrets_) {
     for (const NodeId wanted : {self, kNoNode}) {

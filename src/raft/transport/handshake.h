@@ -19,10 +19,11 @@
 
 namespace kiwi::raft {
 
-// Reasons for refusing a handshake that the other side must react to. Sent as Frame::kind.
+// Why a handshake was refused. Only the reasons that the other side must react to have their own
+// code. Sent as Frame::kind.
 enum class Refusal : uint8_t {
   kOther = 0,
-  kVersion = 1,   // another protocol version
+  kVersion = 1,   // the two sides use different protocol versions
   kNoMember = 2,  // the cluster has removed the node, or has replaced its disk
 };
 
@@ -33,9 +34,9 @@ class Handshake {
   static constexpr size_t kNonceBytes = 32;
   static constexpr size_t kMacBytes = 32;
 
-  // The first of `secrets` is used to connect, and all are accepted. The list must not be empty,
-  // and must outlive this object. `listener` is the listening node, or kNoNode to accept any node
-  // at the address.
+  // A dialer uses the first of `secrets`; a listener accepts any of them. The list must not be
+  // empty, and must outlive this object. `listener` is the id of the listening node, or kNoNode to
+  // accept any node at the address.
   Handshake(Side side, const std::vector<std::string>& secrets, NodeId listener);
 
   // Returns the payload of this side's next frame.
@@ -45,7 +46,8 @@ class Handshake {
   // a malformed or unexpected frame.
   Result<std::string_view> Read(const Frame& frame);
 
-  // Returns the node that the dialer wants to reach, once it has proven itself; kNoNode: any.
+  // Returns the id of the node that the dialer wants to reach, or kNoNode if any node will do.
+  // Valid once the dialer has authenticated.
   NodeId wanted() const { return wanted_; }
   // For the listener: returns true once the dialer has proven that it knows a secret.
   bool dialer_proven() const { return secret_ != nullptr; }
@@ -62,7 +64,8 @@ class Handshake {
 
   const Side side_;
   const std::vector<std::string>& secrets_;
-  const std::string* secret_ = nullptr;  // null until the dialer has proven itself
+  // the secret in use; null until the dialer has authenticated
+  const std::string* secret_ = nullptr;
   NodeId wanted_;
   FrameType awaited_;
   std::string nonces_[2];

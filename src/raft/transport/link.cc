@@ -18,11 +18,12 @@
 namespace kiwi::raft {
 namespace {
 
-// TCP_NOTSENT_LOWAT: limits the unsent data in the kernel, because a heartbeat cannot overtake
-// them.
+// Value for TCP_NOTSENT_LOWAT. It keeps the kernel's backlog of unsent data small, because a
+// heartbeat cannot overtake that backlog.
 constexpr int kNotSentLowWater = 256 << 10;
 
-// An injected fault holds at most this many pings and pongs of a link, and drops further ones.
+// Maximum number of pings and pongs per link that an injected fault may delay. Further ones are
+// dropped.
 constexpr size_t kHeldProbesMax = 4096;
 
 Status Unexpected(const char* what) { return Status(StatusCode::kCorruption, what); }
@@ -134,9 +135,9 @@ void Link::Tick(int64_t now_ms) {
   const uint64_t taken = written_ - connection_->unsent_bytes();
   if (taken != taken_by_socket_) {
     taken_by_socket_ = taken;
-    // If the socket takes data while more are waiting, the peer is alive: the buffer for a silent
-    // peer would stay full. Without waiting data, progress proves nothing, because the few bytes of
-    // a ping always fit.
+    // The socket has accepted more data. If output is still backed up, that proves that the peer is
+    // reading: with a dead peer the socket buffer would stay full. Without a backlog it proves
+    // nothing, because the few bytes of a ping always fit.
     if (established_ && connection_->unsent_bytes() > 0) alive_ms_ = now_ms;
   }
   if (!established_) return TickHandshake(now_ms);
@@ -150,8 +151,8 @@ void Link::Tick(int64_t now_ms) {
   ReleaseProbes();
 }
 
-// A handshake that an injected partition has stalled gets twice the timeout, and is closed when the
-// partition ends.
+// Closes the link if its handshake has timed out. A handshake stalled by an injected partition gets
+// twice the timeout, but is closed as soon as the partition ends.
 void Link::TickHandshake(int64_t now_ms) {
   const bool healed = stalled_ && !options_.faults->Separated(options_.self, peer_);
   if (healed || now_ms - born_ms_ > options_.handshake_timeout_ms * (stalled_ ? 2 : 1)) {
@@ -194,8 +195,9 @@ void Link::OnInput(net::Connection& connection) {
   const size_t arrived = connection.input().data().size();
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
-  // LoginThrottle suspends the connection to delay the answer to a proof. Parse no frames
-  // meanwhile, because the reaction to one would reveal early whether the proof was right.
+  // LoginThrottle suspends the connection in order to delay the answer to an authentication
+  // attempt. Do not parse frames while it is suspended: reacting to one would reveal early whether
+  // the attempt was successful.
   while (!down_ && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;
@@ -298,8 +300,8 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   return {};
 }
 
-// Sends a refusal, and returns `reason` as an error. Handshake::Write omits its text if the dialer
-// has not proven that it knows the secret.
+// Sends a refusal, and returns `reason` as an error. Handshake::Write leaves the reason text out of
+// the frame unless the dialer has proven that it knows the secret.
 Status Link::Refuse(Refusal refusal, const Status& reason) {
   const size_t room = kHandshakeBytesMax - Handshake::kMacBytes;
   WriteHandshake(FrameType::kRefuse, static_cast<uint8_t>(refusal),
@@ -423,8 +425,8 @@ void Link::Down(LinkError error, const Status& reason) {
 }
 
 void Link::OnClosed(net::Connection& /*connection*/, const Status& reason) {
-  // Add a hint to the error, because a peer that rejects this node's TLS settings can only close
-  // the connection.
+  // Add a hint to the error message. A peer that rejects this node's TLS settings cannot say why;
+  // it can only close the connection.
   if (!down_ && dialed_ && !established_) {
     const char* const hint = encrypted() ? " during the handshake; the peer may find that this "
                                            "certificate is not a node's: check "
@@ -494,8 +496,8 @@ bool LinkSecurity::Permits(bool dialed, bool encrypted) const {
 
 bool LinkSecurity::IsNode(const tls::Session& session) const {
   const std::vector<std::string> names = store_.current()->policy.node_names;
-  // Without tls.node-names, only the secret distinguishes nodes from clients, so accept a
-  // certificate only if no secret is empty.
+  // Without tls.node-names, only the cluster secret distinguishes nodes from clients. So accept the
+  // certificate only if all configured secrets are non-empty.
   if (names.empty()) return std::ranges::none_of(options_.secrets, &std::string::empty);
   return std::ranges::any_of(names, [&](const std::string& name) { return session.PeerIs(name); });
 }

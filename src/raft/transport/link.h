@@ -27,8 +27,8 @@ namespace kiwi::raft {
 
 class Link;
 
-// Counters of a peer. The transport's loop writes them, except that any thread may count a dropped
-// message. Any thread may read them.
+// Per-peer counters. Only the transport's loop writes them, except that any thread may count a
+// dropped message. Any thread may read them.
 struct PeerCounters {
   std::atomic<int64_t> rtt_us{-1}, last_contact_ms{-1}, connected_since_ms{-1};
   std::atomic<uint64_t> bytes_sent{0}, bytes_received{0}, messages_sent{0}, messages_received{0},
@@ -48,8 +48,8 @@ class LinkOwner {
   virtual void OnEstablished(Link& link) = 0;
   virtual void OnLinkMessage(Link& link, Message&& message) = 0;
   virtual void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) = 0;
-  // Reports that the link is closed. Called once, inside Link::Close or by the loop. Only
-  // OnLinkGone follows.
+  // Reports that the link is closed. Called once, inside Link::Close or by the loop. The only
+  // callback after this one is OnLinkGone.
   virtual void OnLinkDown(Link& link, LinkError error, const Status& reason) = 0;
   virtual void OnLinkGone(Link& link) = 0;  // the last callback: destroy the link
 };
@@ -72,13 +72,13 @@ class Link final : public net::Connection::Handler {
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
-  // stream() and peer() return the values agreed in the handshake. Until then, a dialed link
-  // returns those that it requests.
+  // stream() and peer() return the values agreed in the handshake. Before the handshake completes,
+  // a dialed link returns the values that it is requesting.
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
   // Empty until the handshake has completed.
   const PeerIdentity& identity() const { return identity_; }
-  // The node that the dialer wants to reach; kNoNode: any.
+  // Returns the node that the dialer wants to reach, or kNoNode if any node will do.
   NodeId wanted() const { return handshake_.wanted(); }
   // Returns the reason for which the peer has refused this node.
   Refusal told() const { return told_; }
@@ -156,7 +156,7 @@ class Link final : public net::Connection::Handler {
 
   LinkOwner* owner_;
   const TransportOptions& options_;
-  net::Connection* connection_;  // null once it is gone
+  net::Connection* connection_;  // null once the connection is gone
   const bool dialed_;
   const std::string address_;
   const PeerSource source_ = 0;
@@ -179,7 +179,7 @@ class Link final : public net::Connection::Handler {
   std::string scratch_;
 
   int64_t born_ms_;
-  int64_t alive_ms_;  // when data last moved
+  int64_t alive_ms_;  // when the peer last showed signs of life
   int64_t pinged_ms_ = 0;
   SendWindow window_;
   uint64_t written_ = 0;          // bytes given to the connection
@@ -196,7 +196,8 @@ class LinkSecurity {
   // The arguments must outlive the object.
   LinkSecurity(const TransportOptions& options, net::Loop* loop, net::Resolver* resolver);
 
-  // Works like net::ConnectTcp. With TLS, the peer has proven that it is `host`.
+  // Works like net::ConnectTcp. With TLS, succeeds only if the peer's certificate is valid for
+  // `host`.
   void Connect(const std::string& host, int port, int64_t timeout_ms,
                std::function<void(net::ConnectResult)> done);
   // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate

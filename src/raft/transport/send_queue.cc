@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Cost of an item in addition to its payload.
+// Bytes charged against the queue's limit for each item, in addition to its payload.
 constexpr size_t kItemOverhead = 128;
 constexpr size_t kQueuedEntryOverhead = 32;
 // After this many bytes of the high lane, one frame of the low lane is sent.
@@ -195,7 +195,7 @@ SendQueue::Emitted SendQueue::EmitServiceFrame(Lane lane, Cursor& cursor,
   frame.flags =
       static_cast<uint8_t>((lane == Lane::kLow ? kFrameLow : 0) | (done ? 0 : kFrameMore));
   frame.payload = raw;
-  // After one frame that does not compress, send the rest uncompressed.
+  // Once a frame fails to compress, send the rest of the message uncompressed.
   cursor.compress = cursor.compress && CompressPayload(raw, &packed_);
   if (cursor.compress) {
     frame.flags |= kFrameLz4;
@@ -219,7 +219,7 @@ void SendQueue::Sent(Lane lane, Cursor& cursor, size_t bytes, bool done) {
   cursor.bytes_left -= counted;
   if (done) cursor = {};
   MutexLock lock(mu_);
-  if (closed_) return;  // Close has reset the counts.
+  if (closed_) return;  // Close has already reset the counters.
   LaneState& state = lanes_[static_cast<size_t>(lane)];
   state.bytes -= counted;
   if (done) --state.count;

@@ -31,8 +31,8 @@ class DelayLine {
  public:
   bool empty() const { return held_.empty(); }
   size_t size() const { return held_.size(); }
-  // Returns true if a message with this verdict must be passed to Push: it is delayed, or must not
-  // overtake a delayed one.
+  // Returns true if a message with this verdict must go through the delay line (Push), either
+  // because it is delayed itself or because it must not overtake a delayed message.
   bool Wants(const fault::LinkVerdict& verdict) const {
     return verdict.delay_ms > 0 || in_order_ > 0;
   }
@@ -73,17 +73,18 @@ class DelayLine {
   int64_t last_due_ns_ = 0;
 };
 
-// Limits the bytes that were sent, but that the peer has not processed yet. It counts them
-// uncompressed, because compressed data can expand a thousandfold on the peer, and a heartbeat must
-// wait for all of it. Used only by the loop.
+// Limits the bytes that have been sent but not yet processed by the peer. Bytes are counted before
+// compression, because compressed data can expand a thousandfold on the peer, and a heartbeat must
+// wait until all of it is processed. Used only by the transport's loop.
 class SendWindow {
  public:
   explicit SendWindow(size_t bytes_max) : bytes_max_(bytes_max) {}
 
   bool Full() const { return sent_ - answered_ >= bytes_max_; }
   void Sent(size_t bytes) { sent_ += bytes; }
-  // Returns the total of sent bytes, once per quarter of the window, and otherwise 0. The caller
-  // sends this mark in a ping, and passes it to Answered when the pong returns it.
+  // Returns a mark (the total bytes sent so far) each time another quarter of the window has been
+  // sent, and 0 otherwise. The caller sends the mark in a ping, and passes it to Answered when the
+  // pong echoes it.
   uint64_t TakeMark() {
     if (sent_ - marked_ < bytes_max_ / 4) return 0;
     return marked_ = sent_;
@@ -140,7 +141,7 @@ class SendQueue {
     ServiceKind kind = 0;
     Message message;
     std::shared_ptr<const std::string> payload;
-    size_t bytes = 0;  // as counted in the limits
+    size_t bytes = 0;  // size charged against the lane's byte limit
   };
   struct LaneState {
     std::deque<Item> items;
@@ -150,11 +151,11 @@ class SendQueue {
   // The item being sent. Used only by the loop.
   struct Cursor {
     bool active = false;
-    size_t bytes_left = 0;  // as counted in the limits
+    size_t bytes_left = 0;  // unsent part of the size charged against the lane's byte limit
     std::shared_ptr<EntriesBody> body;
     size_t frame = 0;
     ServiceKind kind = 0;
-    std::shared_ptr<const std::string> payload;  // for a service
+    std::shared_ptr<const std::string> payload;  // set only for a service message
     size_t offset = 0;
     bool compress = false;
   };
@@ -164,9 +165,10 @@ class SendQueue {
   bool Open(Lane lane, const SendWindow& window) const {
     return !window.Full() || (lane == Lane::kHigh && !options_.window_for_high);
   }
-  bool Next(Lane lane);  // activates the lane's Cursor; false if there is nothing to send
+  // Makes the lane's Cursor point to an item to send. Returns false if there is none.
+  bool Next(Lane lane);
   void Begin(Cursor& cursor, Item item);
-  // Size of a frame as sent, and uncompressed.
+  // A frame's size on the wire, and its size before compression.
   struct Emitted {
     size_t bytes = 0;
     size_t raw_bytes = 0;
@@ -187,7 +189,7 @@ class SendQueue {
   // --- the loop's thread ---
   Cursor cursors_[2];
   std::string head_;          // header of the current message
-  size_t high_in_a_row_ = 0;  // bytes sent from the high lane in a row
+  size_t high_in_a_row_ = 0;  // bytes sent from the high lane since the last low-lane frame
   std::string packed_;
 };
 

@@ -37,7 +37,7 @@ struct Dial {
   int failures = 0;  // consecutive
   bool was_connected = false;
   int64_t connected_since_ms = 0;
-  std::string last_error;  // last logged error, to log it only once
+  std::string last_error;  // last logged error, so that repeats are not logged
 };
 
 enum class QueueUse : uint8_t { kMessages = 0, kRequests = 1, kReplies = 2 };
@@ -48,7 +48,7 @@ class Peer {
   Peer(PeerAddress a, std::shared_ptr<PeerCounters> c)
       : address(std::move(a)), counters(std::move(c)), disk_id(address.disk_id) {}
 
-  const PeerAddress address;                     // address.disk_id may be outdated
+  const PeerAddress address;                     // address.disk_id may be outdated; use `disk_id`
   const std::shared_ptr<PeerCounters> counters;  // kept when the address changes
 
   // --- any thread ---
@@ -71,13 +71,14 @@ class Peer {
     MutexLock lock(mu_);
     queues_[static_cast<size_t>(use)] = std::move(queue);
   }
-  // Clears the queue for `use`, unless a newer connection has already replaced `queue`.
+  // Drops the queue for `use` if it is still `queue`. A newer connection may already have replaced
+  // it.
   void DropQueue(QueueUse use, const std::shared_ptr<SendQueue>& queue) {
     MutexLock lock(mu_);
     if (queues_[static_cast<size_t>(use)] == queue) queues_[static_cast<size_t>(use)].reset();
   }
   std::atomic<uint64_t> disk_id;         // from the last SetPeers; 0: any
-  std::atomic<bool> unreachable{false};  // OnUnreachable is due
+  std::atomic<bool> unreachable{false};  // true if a call to OnUnreachable is pending
   std::atomic<BreakerState> breaker{BreakerState::kClosed};
 
   // --- the loop's thread ---
@@ -125,7 +126,7 @@ class Transport::Impl final : public LinkOwner {
   void OnLinkGone(Link& link) override;
 
  private:
-  // An incoming message that a fault delays.
+  // An incoming message that is being delayed by an injected fault.
   struct Incoming {
     bool is_message = false;
     Message message;
@@ -197,7 +198,7 @@ class Transport::Impl final : public LinkOwner {
   mutable Mutex mu_;
   Group group_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, std::shared_ptr<Peer>> peers_ KIWI_GUARDED_BY(mu_);
-  // Unknown nodes to which messages were sent, for OnUnreachable.
+  // Message destinations that are not in the peer table. The loop reports them to OnUnreachable.
   std::vector<NodeId> unknown_ KIWI_GUARDED_BY(mu_);
 
   // --- the loop's thread ---
@@ -209,7 +210,7 @@ class Transport::Impl final : public LinkOwner {
   size_t accepted_count_ = 0;              // all accepted links, established or not
   std::vector<std::shared_ptr<Peer>> loop_peers_;
   uint64_t faults_seen_ = 0;
-  size_t held_count_ = 0;  // delayed messages in all records
+  size_t held_count_ = 0;  // messages delayed by injected faults, across all links
   std::array<std::atomic<uint64_t>, kLinkErrors> refused_{};
   int64_t refusals_since_ms_ = 0;
   uint64_t refusals_shown_ = 0;
@@ -252,7 +253,8 @@ TransportOptions Sanitized(TransportOptions o) {
   o.backoff_min_ms = std::max<int64_t>(1, o.backoff_min_ms);
   o.backoff_max_ms = std::max(o.backoff_min_ms, o.backoff_max_ms);
   o.socket_backlog_bytes = std::max(o.socket_backlog_bytes, o.frame_bytes);
-  if (o.secrets.empty()) o.secrets.emplace_back();  // The empty secret, which everyone knows.
+  // With no secret configured, use the empty string, which everyone knows.
+  if (o.secrets.empty()) o.secrets.emplace_back();
   return o;
 }
 
@@ -520,8 +522,8 @@ bool Transport::Impl::EndIteration() {
   }
   calls_.Pump();
   ReportUnreachablePeers();
-  // A socket that accepts all output at once triggers no OnDrained, so AfterOutput checks for more
-  // frames to send.
+  // Have AfterOutput check for more frames to send, because OnDrained is not called when the socket
+  // accepts all output at once.
   loop_.AfterOutput([this] { AfterOutput(); });
   return false;
 }
@@ -613,7 +615,8 @@ bool Transport::Impl::Cut(const Link& link) const {
          faults_.Separated(options_.self, link.peer());
 }
 
-// A service stream needs both directions, so even a one-way partition closes it.
+// Closes the links that an injected partition cuts. A service stream needs both directions, so even
+// a one-way partition closes it.
 void Transport::Impl::EnforcePartitions() {
   for (auto& [key, record] : links_) {
     if (record.link->established() && Cut(*record.link)) {
@@ -661,8 +664,8 @@ void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
 }
 
 void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
-  // Drop messages from a peer's disk that the cluster has just replaced. Its link closes only in
-  // the next iteration.
+  // Drop the message if the cluster has just replaced the sender's disk. The link to the old disk
+  // stays open until the next loop iteration.
   const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
   if (peer != nullptr && !peer->Accepts(link.identity().disk_id)) return;
   if (!faults_.active() && held_count_ == 0) {
@@ -711,7 +714,7 @@ std::shared_ptr<SendQueue> Transport::Impl::MakeQueue(StreamKind stream) {
 
 namespace {
 
-// Maximum number of logged refusals in each period of kRefusalLogMs.
+// At most kRefusalLines refused connections are logged every kRefusalLogMs.
 constexpr int64_t kRefusalLogMs = 10'000;
 constexpr uint64_t kRefusalLines = 10;
 
@@ -819,7 +822,8 @@ void Transport::Impl::DialBroke(Peer& peer, StreamKind stream, LinkError error,
                                 const Status& reason) {
   Dial& dial = peer.dial(stream);
   const int64_t now_ms = MonotonicMs();
-  // Reset the backoff only if the connection lasted, so that a flapping peer is dialled slowly.
+  // Reset the backoff only if the connection stayed up for a while, so that a flapping peer is
+  // redialled slowly.
   if (now_ms - dial.connected_since_ms > options_.backoff_max_ms) dial.backoff_ms = 0;
   BackOff(dial);
   KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
@@ -955,7 +959,7 @@ void Transport::Impl::EstablishAccepted(Record& record) {
   }
   accepted_[key] = &link;
   record.peer = FindPeer(link.peer());
-  if (record.peer == nullptr) {  // It was removed during the handshake.
+  if (record.peer == nullptr) {  // The peer was removed during the handshake.
     return link.Close(LinkError::kReset,
                       Status(StatusCode::kAborted, "the peer was removed from the cluster"));
   }
@@ -999,7 +1003,9 @@ void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& 
 
 void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
-  if (link.stalled()) return;  // In a real partition, this connection would not have arrived.
+  // Ignore a link stalled by an injected partition: in a real partition, the connection would never
+  // have arrived.
+  if (link.stalled()) return;
   if (!link.was_established()) {
     Refused(error, "raft connection refused from=" + link.address() + " node=" +
                        std::to_string(link.peer()) + " error=" + std::string(LinkErrorName(error)) +
@@ -1016,8 +1022,8 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
              "reason=\"{}\"",
              link.peer(), link.address(), StreamName(link.stream()), reason.message());
   }
-  // OnUnreachable promises that everything received on the peer's stream has been delivered, which
-  // holds here.
+  // It is safe to call OnUnreachable here: as that callback promises, every message received on the
+  // peer's stream has already been delivered.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
   if (record.peer != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());
@@ -1068,8 +1074,8 @@ Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
   return CheckMember(link, peer);
 }
 
-// Refuses a second node with the same disk id at another address. A member that has moved is
-// accepted once its old links are down.
+// Refuses `peer` if a node with the same disk id is already connected from another address, because
+// one of them must be a copy. A member that has only moved is accepted once its old links are down.
 Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
   for (const auto& [link, record] : links_) {
     const PeerIdentity& running = link->identity();
@@ -1085,9 +1091,9 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
-  // The peer expects another disk id for this node, so their data come from different histories of
-  // the cluster. Neither can tell which is current, so refuse without telling the peer that it was
-  // removed.
+  // The peer expects this node to have a different disk id, so the two nodes' data come from
+  // different histories of the cluster. Neither node can tell which history is current, so refuse
+  // the peer without telling it that it was removed.
   if (peer.knows != 0 && peer.knows != options_.disk_id) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
   }

@@ -43,8 +43,8 @@ struct PeerAddress {
   std::string host;  // a numeric address or a name
   int port = 0;
   uint64_t disk_id = 0;  // The only disk id that is accepted from the peer. 0: any.
-  // Alternative address, tried in turn with the first one while the peer is unreachable. Port 0:
-  // none.
+  // Alternative address. While the peer is unreachable, connection attempts alternate between the
+  // two addresses. Unused if other_port is 0.
   std::string other_host = {};
   int other_port = 0;
   bool operator==(const PeerAddress&) const = default;
@@ -56,10 +56,10 @@ struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
   NodeId id = kNoNode;
-  uint64_t disk_id = 0;     // its own disk id
-  uint64_t knows = 0;       // disk id that it expects of the other side; 0: any
-  LogIndex membership = 0;  // index of the newest membership change that it has applied
-  std::string host;         // address for other nodes
+  uint64_t disk_id = 0;     // the sender's own disk id
+  uint64_t knows = 0;       // disk id that the sender expects the receiver to have; 0: any
+  LogIndex membership = 0;  // index of the newest membership change that the sender has applied
+  std::string host;         // the address at which other nodes reach the sender
   int port = 0;
 
   bool Valid() const { return id != kNoNode && host.size() <= 255 && port >= 0 && port <= 65535; }
@@ -73,22 +73,24 @@ struct PeerIdentity {
 // Kind of a service message. Users of the transport define the kinds; the transport looks only at
 // the bits kServiceReply and kServiceBulk.
 using ServiceKind = uint8_t;
-// The message is a reply and returns on the stream that the peer opened. Without this bit it is a
-// request and uses the stream that this node opened.
+// Marks a service message as a reply, which is sent on the stream that the peer opened. A message
+// without this bit is a request, and uses the stream that this node opened.
 inline constexpr ServiceKind kServiceReply = 0x80;
 // Sends the message with low priority (Lane::kLow). Meant for bulk data such as snapshot chunks.
 inline constexpr ServiceKind kServiceBulk = 0x40;
-// Enough for the largest entry, or for forwarded commands of that size, plus headers.
+// Maximum message size: enough for the largest entry, or for forwarded commands of that size, plus
+// headers.
 inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 struct TransportOptions {
   NodeId self = kNoNode;
   uint64_t disk_id = 0;        // this node's disk id
-  std::string announced_host;  // address of this node for other nodes
+  std::string announced_host;  // the address at which other nodes reach this node
   int announced_port = 0;
-  // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node
-  // connects with the first and accepts all, so that the secret can be changed while the cluster
-  // runs. Empty: no secret is needed.
+  // The cluster's secrets (raft.secret). Anyone who knows one can impersonate any node. This node
+  // uses the first secret for outgoing connections and accepts any of them on incoming ones, so
+  // that the secret can be rotated while the cluster runs. If the list is empty, no secret is
+  // needed.
   std::vector<std::string> secrets;
   std::string bind = "127.0.0.1";  // numeric, "*" or "::*"; empty: does not listen
   int port = 0;                    // 0: any free port, see port()
@@ -98,11 +100,12 @@ struct TransportOptions {
   size_t compress_min_bytes = 64 << 10;
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
   size_t socket_backlog_bytes = 512 << 10;
-  // Limit for the uncompressed bytes of entries and service messages that a peer has not processed
-  // yet. A heartbeat waits for no more than this, however well the data compress.
+  // Limit for the entries and service messages that were sent to a peer but not yet processed by
+  // it, in uncompressed bytes. A heartbeat never waits behind more than this, however well the data
+  // compress.
   size_t window_bytes = 4 << 20;
 
-  // Limits per peer. An empty lane accepts one message of any size.
+  // Send queue limits, per peer. An empty lane accepts one message of any size.
   size_t data_queue_bytes = size_t{128} << 20;
   size_t control_queue_count = 16384;
   size_t command_queue_bytes = size_t{64} << 20;
@@ -120,8 +123,8 @@ struct TransportOptions {
   // Limit for accepted connections. At the limit, a new connection evicts one that has not
   // completed its handshake.
   size_t incoming_max = 64;
-  // Calls (calls.h) have at most this many connections in each direction, in addition to those of
-  // members.
+  // Maximum number of call connections (calls.h) in each direction. Connections between members are
+  // counted separately.
   size_t call_links_max = 1024;
   int64_t call_idle_ms = 30'000;  // The caller closes a connection that is unused for this long.
   int64_t spin_us = 0;            // LoopOptions::spin_us
@@ -131,8 +134,8 @@ struct TransportOptions {
 };
 
 enum class ServiceEnd : uint8_t {
-  kOurs,    // stream opened by this node: it is unknown which requests arrived
-  kTheirs,  // stream opened by the peer: its open requests get no replies
+  kOurs,    // The stream that this node opened broke; it is unknown which requests arrived.
+  kTheirs,  // The stream that the peer opened broke; its pending requests get no replies.
 };
 
 // Called on the transport's thread. Must not block. May call all functions of the transport except
@@ -142,7 +145,8 @@ class TransportHandler {
   virtual ~TransportHandler() = default;
   virtual void OnMessage(Message&& message) = 0;
   // Reports that messages to the peer were dropped, or that a message stream between the two nodes
-  // broke. If it was the peer's stream, everything received on it has been delivered.
+  // broke. If the broken stream was the one that the peer opened, all messages received on it have
+  // already been delivered.
   virtual void OnUnreachable(NodeId peer) = 0;
   virtual void OnService(NodeId from, ServiceKind kind, std::string&& payload) = 0;
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
@@ -151,15 +155,15 @@ class TransportHandler {
   // Reports that a peer has refused this node because the cluster has removed it, or has replaced
   // its disk. Called for each refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
-  // Reports a node that has identified itself with this node's cluster id and generation, on a
-  // dialed or an accepted connection. It is still refused afterwards if SetPeers does not list it,
-  // or lists another disk id.
+  // Called when another node identifies itself with this node's cluster id and generation, on a
+  // dialed or an accepted connection. The connection is still refused afterwards if SetPeers did
+  // not list that node, or listed it with a different disk id.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
 
 enum class LinkError : uint8_t {
   kRefused,      // nobody listens there
-  kTimeout,      // no connection, no handshake, or no data in time
+  kTimeout,      // connecting, the handshake or an established link timed out
   kReset,        // an established connection broke
   kUnreachable,  // no route, no such name, out of descriptors
   kHandshake,    // one side refused the other
@@ -167,27 +171,28 @@ enum class LinkError : uint8_t {
 };
 inline constexpr size_t kLinkErrors = 6;
 std::string_view LinkErrorName(LinkError error);
-std::string_view MessageTypeName(MessageType type);  // "append-response"
+std::string_view MessageTypeName(MessageType type);  // Returns a name such as "append-response".
 
 enum class BreakerState : uint8_t { kClosed, kOpen, kHalfOpen };
 
 struct PeerLinkStats {
   NodeId id = kNoNode;
   std::string address;             // "host:port"
-  bool connected = false;          // the message stream
-  bool service_connected = false;  // the service stream
+  bool connected = false;          // true if the message stream is connected
+  bool service_connected = false;  // true if the service stream is connected
   BreakerState breaker = BreakerState::kClosed;
-  int64_t rtt_us = -1;              // round-trip time of the last ping; -1: not known
-  int64_t last_contact_ms = -1;     // monotonic time of the last bytes from this peer; -1: never
-  int64_t connected_since_ms = -1;  // monotonic start of the last message stream; -1: never
-  uint64_t bytes_sent = 0;          // both streams, frames included
+  int64_t rtt_us = -1;           // round-trip time of the last ping; -1: not known
+  int64_t last_contact_ms = -1;  // monotonic time of the last bytes from this peer; -1: never
+  // Monotonic time at which the message stream last connected; -1: never.
+  int64_t connected_since_ms = -1;
+  uint64_t bytes_sent = 0;  // on both streams, including frame headers
   uint64_t bytes_received = 0;
   uint64_t messages_sent = 0;  // Raft messages
   uint64_t messages_received = 0;
   uint64_t messages_dropped = 0;  // queue full, or not connected
   uint64_t services_sent = 0;
   uint64_t services_received = 0;
-  uint64_t reconnects = 0;    // connections established after the first of each stream
+  uint64_t reconnects = 0;    // successful connects, not counting each stream's first
   uint64_t bytes_queued = 0;  // current total of all lanes
   uint64_t errors[kLinkErrors] = {};
 
@@ -204,8 +209,8 @@ class Transport {
   Transport& operator=(const Transport&) = delete;
 
   Status Start();
-  // Closes all connections. No callback is made after it returns. Idempotent. Not allowed in a
-  // callback.
+  // Closes all connections. No callback is made after it returns. Idempotent. Must not be called
+  // from a callback.
   void Stop();
   int port() const;  // port that it listens on, after Start; 0: none
 
@@ -214,18 +219,20 @@ class Transport {
   // With cluster id 0, the initial value, the transport carries only calls. A change closes the
   // connections of all members.
   void SetGroup(uint64_t cluster_id, uint64_t generation);
-  // Replaces the table of peers; this node itself is ignored. Closes connections to nodes that are
-  // missing or have a new address. Missing ids up to `last_id` belong to removed nodes, which are
-  // told so when they connect. For `membership`, see PeerIdentity.
+  // Replaces the peer table, ignoring any entry for this node. Closes the connections to nodes that
+  // are no longer listed or have a new address. Any unlisted id up to `last_id` belongs to a
+  // removed node; when such a node connects, it is told that it was removed. For `membership`, see
+  // PeerIdentity.
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id = kNoNode,
                 LogIndex membership = 0);
 
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
   // full; then OnUnreachable follows.
   void Send(Message message);
-  // Queues a service message. If it returns ok, the message arrives in order with those of the same
-  // priority, or OnServiceDown follows. Otherwise it was not sent: kBusy (the queue is full),
-  // kNetwork (no such stream is connected), kInvalidArgument (longer than max_message_bytes).
+  // Queues a service message. If this returns ok, either the message arrives, in order with other
+  // messages of the same priority, or OnServiceDown is called. An error means that it was not sent:
+  // kBusy (the queue is full), kNetwork (the stream is not connected), or kInvalidArgument (the
+  // message is longer than max_message_bytes).
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   // Returns the bytes queued for `to` in the lane that `kind` uses, so that a sender can pace
   // itself. Returns 0 if the stream is not connected.

@@ -25,7 +25,8 @@ class ClientEvictor {
   void RunCycle();
 
  private:
-  // Gives the sessions the limit in bytes, so that they can enforce it between two cycles.
+  // Publishes the limit, in bytes, to the sessions, so that they can also enforce it between calls
+  // to RunCycle.
   void PublishLimit();
 
   connection::ClientRegistry* const registry_;

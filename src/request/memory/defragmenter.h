@@ -1,5 +1,6 @@
-// Implements activedefrag: moves keys and values out of sparse slabs, so that the allocator can
-// return those to the system. It changes no data, so each node does it on its own.
+// Implements activedefrag: moves keys and values out of sparsely used slabs, so that the allocator
+// can return the slabs to the operating system. This changes no data, so each node defragments
+// independently.
 #pragma once
 
 #include <atomic>
@@ -21,8 +22,8 @@ namespace kiwi::memory {
 // The class is thread-safe. No method blocks.
 class Defragmenter {
  public:
-  // The options active-defrag-*. threshold_* is in percent of the allocated memory, and cycle_* in
-  // percent of a core.
+  // The active-defrag-* options. The threshold_* fields are percentages of allocated memory, and
+  // the cycle_* fields are percentages of one CPU core.
   struct Options {
     bool enabled = false;
     int64_t ignore_bytes = 0;
@@ -60,7 +61,7 @@ class Defragmenter {
   // Wasted bytes that the last pass over the keyspace could not free, or 0. The next pass starts
   // only when the waste exceeds this by 1/8.
   int64_t unmovable_wasted_ KIWI_GUARDED_BY(mu_) = 0;
-  keyspace::DefragCursor cursor_;  // Only the task uses it.
+  keyspace::DefragCursor cursor_;  // Used only by the defragmentation task.
   std::atomic<int64_t> budget_ns_{0};
   std::atomic<int64_t> percent_{0};
   std::atomic<uint64_t> hits_{0};

@@ -21,7 +21,8 @@ constexpr size_t kRoundSize = 8192;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
 
-// Estimates the bytes that removing `expired` will free. The caller holds the stripes of the keys.
+// Estimates how many bytes are freed by removing the keys in `expired`. The caller must hold their
+// stripe locks.
 uint64_t BytesOf(keyspace::Keyspace& keyspace,
                  std::span<const keyspace::Keyspace::ExpiredKey> expired) {
   const keyspace::AccessContext before_expiry{.now_ms = 0};
@@ -36,8 +37,8 @@ uint64_t BytesOf(keyspace::Keyspace& keyspace,
   return bytes;
 }
 
-// Returns the fraction of the stripe's keys with a TTL that are listed in `expired`. The caller
-// holds the stripe.
+// Returns the number of keys in `expired` as a fraction of the stripe's keys that have a TTL. The
+// caller must hold the stripe's lock.
 double StaleShare(keyspace::Keyspace& keyspace, int stripe,
                   std::span<const keyspace::Keyspace::ExpiredKey> expired) {
   const auto keys = std::ranges::count_if(expired, [](const auto& key) { return key.fields == 0; });
@@ -47,8 +48,9 @@ double StaleShare(keyspace::Keyspace& keyspace, int stripe,
 
 }  // namespace
 
-// One round of removals. Each proposed write holds a reference, so the destructor runs, and may
-// schedule the next round, when the last write is applied or has failed.
+// One round of removals. Each proposed write holds a reference to the round, so the destructor runs
+// once the last write has been applied or has failed. The destructor may then schedule the next
+// round.
 struct Reclaimer::Round {
   explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
   ~Round() {
@@ -110,7 +112,8 @@ void Reclaimer::Run() {
 }
 
 bool Reclaimer::Expire(const RoundRef& round) {
-  const int64_t now_ms = node_.running_clock().WallMs();  // The applier checks the time again.
+  // This time only selects the candidates. The applier checks again that they have expired.
+  const int64_t now_ms = node_.running_clock().WallMs();
   if (node_.proposer().holds_bulk()) bulk_held_ms_ = now_ms;
   const bool pieces_may_come =
       now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs && node_.ReadAllowed();

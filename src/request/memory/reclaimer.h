@@ -1,8 +1,9 @@
-// Removes expired keys and fields, evicts keys before writes reach maxmemory, and drops abandoned
-// uploads (docs/decisions/024-eviction.md). The removals go through the log, so all nodes agree.
+// Removes expired keys and fields, evicts keys before memory use reaches maxmemory, and drops
+// abandoned uploads (docs/decisions/024-eviction.md). The removals go through the log, so all nodes
+// agree.
 //
 // The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work
-// remains, the next round begins as soon as the last one is applied.
+// remains, the next round begins as soon as the previous one is applied.
 #pragma once
 
 #include <atomic>
@@ -47,10 +48,10 @@ class Reclaimer {
   // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may
   // remain.
   bool Expire(const RoundRef& round);
-  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. The key
-  // names are moved out of `expired`.
+  // Proposes the removal of the keys in `expired`, grouped by database into writes of bounded size.
+  // Moves the key names out of `expired`.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
-  // Proposes as many writes as the expired fields of these hashes need.
+  // Proposes the removal of the expired fields in `hashes`, split across as many writes as needed.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
   void Propose(int db, const std::vector<std::string>& args, const RoundRef& round);
 
@@ -61,10 +62,11 @@ class Reclaimer {
   const std::function<bool()> paused_;
   scheduler::UniqueTask task_;
   std::atomic<bool> expires_{true};
-  // A moving average of the percentage of keys with a TTL that have expired.
+  // Of the keys that have a TTL, the percentage that have already expired (a moving average).
   std::atomic<double> stale_percent_{0};
   std::atomic<uint64_t> full_rounds_{0};
-  std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
+  // True while a round is queued or running. That round owns the fields below.
+  std::atomic<bool> busy_{false};
   bool evicts_ = false;
   int next_stripe_ = 0;
   int64_t bulk_held_ms_ = 0;  // When the proposer last delayed the pieces of an upload.

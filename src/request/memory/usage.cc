@@ -12,7 +12,8 @@
 
 #include "storage/fs/filesystem.h"
 
-// Null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl do not use it.
+// These weak symbols are null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl are built
+// without it.
 extern "C" {
 [[gnu::weak]] int mallctl(const char* name, void* old, size_t* old_length, void* fresh,
                           size_t fresh_length);
@@ -94,8 +95,8 @@ std::string ReadAllocatorReport() {
 
 namespace {
 
-// Lowers *limit to the smallest value of `file` in the cgroup `group` and its ancestors. "max"
-// means no limit.
+// Lowers *limit to the smallest value found in `file`, looking in the cgroup `group` and each of
+// its ancestors. The value "max" means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
   for (;; group = storage::ParentPath(group)) {
@@ -132,7 +133,7 @@ std::optional<uint64_t> AvailableBytes() {
 
 std::optional<uint64_t> CgroupLimitBytes(const std::string& root) {
   std::optional<uint64_t> limit;
-  // Each line is "number:controllers:path". The hierarchy of cgroup v2 names no controllers.
+  // Each line is "number:controllers:path". For cgroup v2, the controllers field is empty.
   std::ifstream groups(root + "/proc/self/cgroup");
   std::string number;
   std::string controllers;

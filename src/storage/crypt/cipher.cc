@@ -35,8 +35,8 @@ const unsigned char* Unsigned(const char* bytes) {
 }
 unsigned char* Unsigned(char* bytes) { return reinterpret_cast<unsigned char*>(bytes); }
 
-// Also clears OpenSSL's per-thread error queue, or the next TLS call on this thread would see the
-// error.
+// Returns an error status. Also clears OpenSSL's per-thread error queue, so that the next TLS call
+// on this thread does not see a stale error.
 Status CipherError(StatusCode code, const char* message) {
   ERR_clear_error();
   return {code, message};
@@ -66,8 +66,8 @@ bool UpdateCipher(EVP_CIPHER_CTX* context, std::string_view in, char* out) {
   return true;
 }
 
-// Encrypts or decrypts one record with `number` as its nonce, keeping the context's key. The caller
-// handles the tag.
+// Encrypts or decrypts one record, using the key already set in `context` and `number` as the
+// nonce. The caller handles the authentication tag.
 bool CryptRecord(EVP_CIPHER_CTX* context, uint64_t number, std::string_view associated,
                  std::string_view in, char* out) {
   std::array<unsigned char, 12> nonce{};

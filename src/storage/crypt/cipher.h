@@ -19,10 +19,10 @@ struct evp_cipher_ctx_st;
 
 namespace kiwi::storage {
 
-// Identifies a master key without revealing it: the first 8 bytes of the SHA-256 of its lower-case
-// hex digits.
+// Identifies a master key without revealing it. The id is the first 8 bytes of the SHA-256 hash of
+// the key written in lower-case hex.
 using KeyId = uint64_t;
-// The id of "none", which stands for unencrypted data.
+// The id of the pseudo-key "none", which stands for unencrypted data.
 inline constexpr KeyId kNoKey = 0;
 
 // Returns 16 hexadecimal digits, or "none".
@@ -45,10 +45,10 @@ struct SecretKey {
 };
 
 struct MasterKey {
-  // Parses 64 hexadecimal digits. Returns kConfig for any other text, which the message does not
-  // quote because it is secret.
+  // Parses 64 hexadecimal digits. Returns kConfig for any other input. The error message does not
+  // quote the input, because it is secret.
   static Result<MasterKey> Parse(std::string_view hex);
-  // Returns the data key in `wrapped`. Returns kCorruption if those bytes were changed.
+  // Decrypts and returns the data key in `wrapped`. Returns kCorruption if `wrapped` was altered.
   Result<SecretKey> Unwrap(std::string_view wrapped) const;
 
   KeyId id = kNoKey;
@@ -90,8 +90,8 @@ class Unsealer {
  public:
   static Result<std::unique_ptr<Unsealer>> Create(const SecretKey& data_key);
 
-  // Replaces `plain` with the record's contents. Returns kCorruption, and empties `plain`, unless
-  // `number`, `associated` and `sealed` match one call of Seal.
+  // Decrypts a record into `plain`, replacing its contents. If `number`, `associated` and `sealed`
+  // do not all come from the same call to Seal, returns kCorruption and empties `plain`.
   Status Unseal(uint64_t number, std::string_view associated, std::string_view sealed,
                 std::string* plain);
 

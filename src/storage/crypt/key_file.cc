@@ -78,8 +78,8 @@ Result<std::string> KeyFile::Read(std::string_view suffix) const {
   if (!Exists(source.file)) return std::string();
   KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
   KIWI_RETURN_IF_ERROR(ListKeys(text).status().WithContext(source.Describe()));
-  // Sync now, because an interrupted edit may have left the file unsynced, and Store skips text
-  // that is unchanged.
+  // Sync the file now. An interrupted edit may have left it unsynced, and Store will not sync it
+  // later if its text is unchanged.
   KIWI_RETURN_IF_ERROR(SyncForeignFile(source.file));
   return text;
 }

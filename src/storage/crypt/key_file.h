@@ -18,21 +18,22 @@ namespace kiwi::storage {
 // Returns the text of a new random key.
 Result<std::string> DrawMasterKey();
 
-// Holds a lock that excludes other editors for as long as it exists. Not thread-safe.
+// An open key file. The object holds a lock that excludes other editors until it is destroyed. Not
+// thread-safe.
 class KeyFile {
  public:
-  // A missing file has no keys. Returns kConfig if the key file or its ".retired" file is
-  // unreadable or invalid.
+  // Treats a missing file as having no keys. Returns kConfig if the key file or its ".retired" file
+  // is unreadable or invalid.
   static Result<KeyFile> Open(const std::string& path);
 
   // The ids of the active and of the retired keys, in file order and without duplicates.
   std::vector<KeyId> ids() const;
   std::vector<KeyId> retired_ids() const;
-  // Returns one line of key text for each id in `wanted` that the file has, in the order of
-  // `wanted`.
+  // Returns the text of the `wanted` keys, one per line and in the order given. Skips ids that are
+  // not in the file.
   std::string TextOf(const std::vector<KeyId>& wanted) const;
 
-  // Puts the keys listed in `keys` at the front of the file, adding those that it lacks.
+  // Moves the keys listed in `keys` to the front of the file, adding any that are not there yet.
   Status PutFirst(std::string_view keys);
   // Appends the keys listed in `keys`, except those that the file already has.
   Status PutLast(std::string_view keys);

@@ -68,9 +68,9 @@ Result<std::string> ReadKeyFile(const std::string& path, KeyDeadline deadline) {
   return text;
 }
 
-// Starts a shell in a process group of its own, without the server's descriptors and signal
-// settings. The command may hold a secret, so it is passed in the environment, and not in the
-// arguments, which every user of the machine can read.
+// Starts a shell in its own process group, without inheriting the server's descriptors or signal
+// settings. The command may contain a secret, so it is passed in the environment: any user of the
+// machine can read a process's arguments.
 Result<pid_t> SpawnShell(const std::string& command, int output) {
   posix_spawn_file_actions_t actions;
   posix_spawn_file_actions_init(&actions);
@@ -104,7 +104,7 @@ Result<pid_t> SpawnShell(const std::string& command, int output) {
   return pid;
 }
 
-// Waits for the shell's exit. At the deadline, it kills the whole process group.
+// Waits for the shell to exit. If the deadline passes first, kills its whole process group.
 Status ReapShell(pid_t pid, KeyDeadline deadline) {
   int status = 0;
   pid_t reaped = 0;
@@ -158,7 +158,8 @@ Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
 
 namespace {
 
-// Removes and returns the next word that is not in a comment, or an empty string at the end.
+// Removes the next word from `*text` and returns it, skipping comments. Returns an empty string at
+// the end of the text.
 std::string_view TakeKeyWord(std::string_view* text) {
   for (;;) {
     text->remove_prefix(std::min(text->find_first_not_of(" \t\r\n"), text->size()));

@@ -1,4 +1,4 @@
-// Fetches and holds the master keys. The word "none" counts as a key that stands for unencrypted
+// Fetches and holds the master keys. The word "none" is a pseudo-key that stands for unencrypted
 // data, so turning encryption on or off is an ordinary key rotation.
 #pragma once
 
@@ -44,16 +44,16 @@ struct ListedKey {
 // Parses keys that are separated by white space. A '#' begins a comment. Errors are kConfig.
 Result<std::vector<ListedKey>> ListKeys(std::string_view text);
 
-// The master keys of a process. The first one encrypts new data, and all of them decrypt.
-// Thread-safe.
+// The master keys of a process. The first key encrypts new data, and any of the keys can be used to
+// decrypt. Thread-safe.
 class Keyring {
  public:
   // Returns a keyring without encryption: its only key is "none".
   static std::shared_ptr<Keyring> Plain();
   // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
-  // Fetches and parses the keys without syncing their file. Use them only to decrypt, because a
-  // crash could still lose them. See KeySource::Fetch for `cancelled`.
+  // Fetches and parses the keys without syncing the key file. Use these keys only to decrypt,
+  // because a crash could still lose them. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
   // Fetches the keys and syncs their file, because encrypted data is only as durable as its key.
@@ -73,7 +73,7 @@ class Keyring {
   // Existing sealers and unwrapped data keys remain valid. Calls must not overlap.
   void Replace(const Keyring& other, const std::vector<KeyId>& kept = {}) KIWI_EXCLUDES(mu_);
 
-  // Returns a sealer under the current key, or null if that is "none".
+  // Returns a sealer that uses the current master key, or null if the current key is "none".
   Result<std::unique_ptr<Sealer>> NewSealer() const KIWI_EXCLUDES(mu_);
   // Decrypts a Sealer::wrapped_key(), and returns the data key. Returns kConfig if its master key
   // is missing, and kCorruption if the bytes were changed.

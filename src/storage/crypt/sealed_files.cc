@@ -19,8 +19,8 @@ constexpr size_t kWrappedKeyOffset = kSealedMagic.size() + sizeof(kSealedVersion
 constexpr size_t kBindingOffset = kWrappedKeyOffset + kWrappedKeyBytes;
 constexpr size_t kSealedHeaderBytes =
     kBindingOffset + sizeof(FileRole) + sizeof(uint64_t) + kCrcBytes;
-// A file is encrypted in pieces of this size. The last piece is always shorter, which makes
-// truncation detectable.
+// A file is encrypted in pieces of this size. The last piece is always shorter than this, so
+// truncation at a piece boundary can be detected.
 constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
 constexpr char kTextName[] = "text";
@@ -241,8 +241,8 @@ class SealedFiles final : public Files {
   const Binding binding_;
 };
 
-// Writes `bytes` to `in`, and reads them back from `out`. The two are views of the same files, one
-// with encryption and one without, so this encrypts or decrypts the bytes.
+// Encrypts or decrypts `bytes` by writing them to `in` and reading them back from `out`. Both are
+// views of the same files, one with encryption and one without.
 Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileWriter> writer, in.Create(kTextName));
   KIWI_RETURN_IF_ERROR(writer->Append(bytes));

@@ -73,8 +73,8 @@ class SystemBlockFile final : public BlockFile {
     return {};
   }
 
-  // Syncs are serialized, because the kernel reports a failure to only one fdatasync. A concurrent
-  // one would seem to succeed.
+  // Syncs are serialized, because the kernel reports a write failure to only one fdatasync call. A
+  // concurrent call would appear to succeed.
   Status Sync() override {
     MutexLock lock(sync_mu_);
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
@@ -107,8 +107,8 @@ class SystemBlockFile final : public BlockFile {
     return status;
   }
 
-  // Checks a sync with ConfirmSync. That is needed because the first write to a reserved block
-  // changes metadata, and so depends on the file system's journal.
+  // Uses ConfirmSync to verify that a sync really made the data durable. This is needed because the
+  // first write to a reserved block changes metadata, and so depends on the file system's journal.
   Status Confirm() {
     Status status = ConfirmSync(folder_);
     if (!status.ok()) failed_.store(true, std::memory_order_release);
@@ -117,7 +117,7 @@ class SystemBlockFile final : public BlockFile {
 
   // Starts writeback early, so that the next sync has little left to do.
   void WriteBehind(uint64_t offset, uint64_t end) {
-    begun_ = std::min(begun_, offset);  // The file may be rewritten from its start.
+    begun_ = std::min(begun_, offset);  // Move back if the file is being rewritten from its start.
     if (end - begun_ < kWriteBehindBytes) return;
     const auto begin = static_cast<off_t>(begun_);
     (void)sync_file_range(cached_fd_.get(), begin, static_cast<off_t>(end) - begin,
@@ -138,7 +138,8 @@ class SystemBlockFile final : public BlockFile {
   uint64_t begun_ = 0;  // Writeback has been started up to here. Writer thread only.
   std::atomic<bool> failed_{false};
   std::atomic<uint64_t> cached_writes_{0};
-  std::atomic<uint64_t> synced_{0};  // How many of cached_writes_ are durable.
+  // How many of the writes counted in cached_writes_ are durable.
+  std::atomic<uint64_t> synced_{0};
   Mutex sync_mu_;
 };
 
@@ -268,7 +269,7 @@ class FaultBlockFile final : public BlockFile {
   const FaultInjectionFs::Handle handle_;
   const uint64_t size_;
   std::atomic<bool> failed_{false};
-  Mutex sync_mu_;  // Serializes Sync, so that no caller misses another's failure.
+  Mutex sync_mu_;  // Serializes Sync, so that a concurrent caller cannot miss a sync failure.
 };
 
 class FaultBlockFolder final : public BlockFolder {

@@ -1,7 +1,7 @@
 // Fixed-size files that are overwritten in place, block by block. They are meant for a log whose
 // writes must become durable quickly. A file's disk blocks are allocated and written in advance, so
-// a write changes no file system metadata. Where the file system supports direct I/O, a durable
-// write is one pwrite (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
+// later writes do not change any file system metadata. Where the file system supports direct I/O, a
+// durable write is one pwrite (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
 #pragma once
 
 #include <cstddef>
@@ -67,8 +67,9 @@ class BlockFolder {
   virtual Result<std::vector<std::string>> List() const = 0;
   // Makes the names of all files durable.
   virtual Status Sync() = 0;
-  // Creates a zero-filled file. Both the file and its name are durable when the call returns. After
-  // an error or a kill, a complete file may be left whose name is not durable.
+  // Creates a zero-filled file. Both the file and its name are durable when the call succeeds. If
+  // the call fails or the process is killed, it may leave behind a complete file whose name is not
+  // durable.
   virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                                     Blocks blocks) = 0;
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;

@@ -37,7 +37,8 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::Take(const std::string& di
     return Status(StatusCode::kBusy, "the directory " + directory + " is in use by " + OwnerIn(fd) +
                                          "; stop it, or choose another directory");
   }
-  // The pid only improves the error message above, so a failed write is ignored.
+  // Ignore a failed write: the pid is used only in the error message that another process shows
+  // when it finds the directory locked.
   const std::string pid = std::to_string(getpid()) + "\n";
   if (ftruncate(fd, 0) != 0 || pwrite(fd, pid.data(), pid.size(), 0) < 0) errno = 0;
   return lock;

@@ -1,5 +1,5 @@
-// Protects a directory that is in use from other processes, and detects its deletion or
-// replacement.
+// Keeps other processes from using a directory while this process uses it, and detects when the
+// directory is deleted or replaced.
 #pragma once
 
 #include <cstdint>
@@ -31,8 +31,8 @@ class DirectoryLock {
   const int fd_;
 };
 
-// Detects that a folder in use was deleted or replaced, or that its disk was unmounted. Writes
-// through open files would then succeed without an error, but nobody could find the data again.
+// Detects that a folder in use was deleted or replaced, or that its disk was unmounted. Without
+// this check, writes to open files would keep succeeding, but the data could never be found again.
 class FolderWatch {
  public:
   // Watches a folder that this process has locked (DirectoryLock). A folder without a lock is

@@ -345,8 +345,9 @@ class FaultInjectionFs::Node {
 
   int fd_ = -1;  // the real file; -1 until it exists
   uint64_t real_size_ = 0;
-  std::string tail_;          // bytes after real_size_
-  uint64_t synced_size_ = 0;  // Exceeds real_size_ while the file's name is not durable.
+  std::string tail_;  // bytes after real_size_
+  // Larger than real_size_ if data was synced before the file's name became durable.
+  uint64_t synced_size_ = 0;
   uint64_t lost_until_ = 0;
   // Overwritten sectors that are not in the real file yet, by offset.
   std::map<uint64_t, Sector> changed_;

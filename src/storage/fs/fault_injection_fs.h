@@ -44,13 +44,14 @@ class FileFaults {
 
   explicit FileFaults(uint64_t seed) : random_(seed) {}
 
-  // Limits sync faults and flipped reads to files whose path contains this text, for example
+  // Restricts sync faults and read bit flips to files whose path contains `text`, for example
   // ".log".
   void OnlyPathsWith(std::string text);
-  // The nth sync from now fails, and so do the following count - 1.
+  // Makes `count` consecutive syncs fail, starting with the nth sync from now.
   void FailSync(uint64_t nth, uint64_t count = 1);
   void FailAllSyncs(bool on);
-  // The nth sync from now, or every sync, returns success without making anything durable.
+  // LieAboutSync makes the nth sync from now report success without making anything durable.
+  // LieAboutAllSyncs does that for every sync.
   void LieAboutSync(uint64_t nth);
   void LieAboutAllSyncs(bool on);
   // Appends fail with kNoSpace after this many more bytes.
@@ -63,7 +64,8 @@ class FileFaults {
 
   // Sets a fault by name, for FAULT.DISK. Examples: "fail-sync" 3, "fail-all-syncs" 1, "lie-sync"
   // 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "flip-reads" 100,
-  // "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with the known ones.
+  // "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with a message that
+  // lists the valid names.
   Status Set(std::string_view fault, std::string_view value);
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
@@ -77,7 +79,7 @@ class FileFaults {
 
  private:
   struct Window {
-    uint64_t first = 0;  // counts down; 1 means the next one
+    uint64_t first = 0;  // Countdown to the first affected sync; 1 means the next sync.
     uint64_t count = 0;
     bool all = false;
 
@@ -102,7 +104,7 @@ class FileFaults {
 
 class FaultInjectionFs {
  public:
-  // The seed is used for partially lost writes and flipped bits.
+  // `seed` drives the random choices for torn writes and flipped bits.
   explicit FaultInjectionFs(uint64_t seed = 1) : faults_(seed), random_(seed) {}
   FaultInjectionFs(const FaultInjectionFs&) = delete;
   FaultInjectionFs& operator=(const FaultInjectionFs&) = delete;
@@ -115,8 +117,8 @@ class FaultInjectionFs {
   // existing handles and sessions get errors from now on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
-  // Returns a number that changes with each Crash. Callers read it once and pass it to every call,
-  // so that objects created before a crash get errors.
+  // Returns the session number, which changes with each Crash. Callers read it once and pass it to
+  // every call, so that objects created before a crash get errors after it.
   uint64_t session() const;
 
   class Node;
@@ -149,12 +151,12 @@ class FaultInjectionFs {
     enum class Kind { kCreate, kRename, kRemove };
     Kind kind;
     std::string name;
-    std::string to;              // kRename
-    std::shared_ptr<Node> node;  // kCreate
+    std::string to;              // The new name, for kRename.
+    std::shared_ptr<Node> node;  // The new file, for kCreate.
   };
   struct Directory {
-    std::map<std::string, std::shared_ptr<Node>> names;  // as the engine sees it
-    std::map<std::string, std::shared_ptr<Node>> real;   // as it is on disk
+    std::map<std::string, std::shared_ptr<Node>> names;  // The entries that the engine sees.
+    std::map<std::string, std::shared_ptr<Node>> real;   // The entries that are really on disk.
     std::vector<Operation> pending;                      // operations that turn `real` into `names`
   };
 

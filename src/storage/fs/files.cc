@@ -20,9 +20,9 @@ namespace {
 
 // --- real files ---
 
-// Keeps a file open while it is unlinked, and then frees its blocks in steps. Otherwise the file
-// system would free them all at once, which for a gigabyte stalls every sync on the disk for up to
-// 0.3 s. A step of 2 MB takes 0.5 ms.
+// Deletes a large file gradually: holds it open across the unlink, and then frees its blocks in
+// steps. Otherwise the file system would free them all at once, which for a gigabyte stalls every
+// sync on the disk for up to 0.3 s. A step of 2 MB takes 0.5 ms.
 class GradualUnlink {
  public:
   explicit GradualUnlink(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
@@ -30,7 +30,8 @@ class GradualUnlink {
   void Free() {
     struct stat stat{};
     if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
-    // If a reader still has the file open, the kernel frees it when that reader closes it.
+    // Do not truncate the file if a reader still has it open. The kernel frees its blocks when that
+    // reader closes it.
     if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;
     const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
     for (off_t size = stat.st_size; size > step;) {
@@ -377,12 +378,14 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
 }
 
 Status DiskFiles::SyncAll() const {
-  if (fault_fs_ != nullptr) return {};  // A FaultInjectionFs writes only durable data.
+  // Nothing to sync: with a FaultInjectionFs, the real files contain only durable data.
+  if (fault_fs_ != nullptr) return {};
   KIWI_ASSIGN_OR_RETURN(std::vector<std::string> names, List());
   names.emplace_back(".");
   for (const std::string& name : names) {
     const Descriptor file(OpenFile(Path(name), O_RDONLY | O_NONBLOCK));
-    if (file.get() < 0) continue;  // If the file matters, the engine will report it.
+    // Skip it. If the engine needs this file, it will report the error.
+    if (file.get() < 0) continue;
     if (fsync(file.get()) != 0 && errno == EIO) return DiskError(Path(name));
     (void)posix_fadvise(file.get(), 0, 0, POSIX_FADV_DONTNEED);
   }

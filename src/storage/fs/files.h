@@ -1,6 +1,6 @@
-// An interface to the files of one directory, for data that is written sequentially and then
-// replaces an older file. There are implementations for the operating system's files, for a
-// FaultInjectionFs (tests), and for memory.
+// An interface to the files in one directory. It is meant for files that are written sequentially
+// and then replace an older version. The implementations use the operating system's files, a
+// FaultInjectionFs (for tests), or memory.
 #pragma once
 
 #include <cstdint>
@@ -48,8 +48,8 @@ class Files {
   virtual Result<std::unique_ptr<FileWriter>> Create(const std::string& name) = 0;
   // Returns kNotFound if the file does not exist.
   virtual Result<std::unique_ptr<FileReader>> Open(const std::string& name) const = 0;
-  // Renames `from`, which must be synced, to `to`, replacing any such file. Durable when it
-  // returns.
+  // Renames `from` to `to`, replacing any existing file with that name. `from` must already be
+  // synced. The rename is durable when the call returns.
   virtual Status Replace(const std::string& from, const std::string& to) = 0;
   virtual Status Remove(const std::string& name) = 0;  // Succeeds if the file does not exist.
   // Evicts the file from the page cache if possible, so that the next reads come from the disk.
@@ -63,8 +63,9 @@ std::unique_ptr<Files> OpenMemoryFiles();
 
 // --- the directory of a database ---
 
-// Accesses a database's files directly, for checks before its engine opens them or after it fails.
-// Uses `fault_fs` unless that is null. Short-lived and not thread-safe.
+// Gives direct access to a database's files, for checks that run before the storage engine opens
+// them or after the engine has failed. Uses `fault_fs` unless it is null. Short-lived and not
+// thread-safe.
 class DiskFiles {
  public:
   DiskFiles(std::string directory, FaultInjectionFs* fault_fs);
@@ -80,7 +81,7 @@ class DiskFiles {
   Status SyncAll() const;
   // Returns false if the disk is known to have too little free space for a copy of all the files.
   bool HasSpaceForCopy() const;
-  // Writes, syncs and removes a file of this many bytes.
+  // Tests that the disk is writable by writing, syncing and removing a file of size `bytes`.
   Status ProveWritable(uint64_t bytes) const;
 
  private:

@@ -27,8 +27,8 @@ Status ToStatus(const std::error_code& error, std::string_view what, const std::
   return FileError(what, path);
 }
 
-// Like FileError, but maps kNotFound to kIo, because callers take kNotFound to mean that a file to
-// be read is missing.
+// Like FileError, but turns kNotFound into kIo. Callers interpret kNotFound as "the file to read is
+// missing", which would be misleading for a write.
 Status WriteError(std::string_view what, const std::string& path) {
   const Status error = FileError(what, path);
   return error.code() == StatusCode::kNotFound
@@ -210,8 +210,8 @@ Status SyncDirectory(const std::string& path) {
   return ConfirmSync(path);
 }
 
-// Removing a nonexistent extended attribute changes nothing, but makes ext4 start a transaction,
-// which fails if the journal has been aborted.
+// Probes the ext4 journal by removing an extended attribute that does not exist. This changes
+// nothing, but makes ext4 start a transaction, which fails if the journal has been aborted.
 Status ConfirmSync(const std::string& directory) {
   const bool failed =
       removexattr(directory.c_str(), "user.kiwi.absent") != 0 && (errno == EIO || errno == EROFS);
@@ -223,8 +223,8 @@ Status SyncForeignFile(const std::string& path) {
   if (!IsRegularFile(path)) return {};
   KIWI_RETURN_IF_ERROR(SyncIfWritable(path, fsync));
   for (const std::string& parent : {ParentPath(CanonicalPath(path)), ParentPath(path)}) {
-    // A directory with secrets may be searchable but not readable. It cannot be opened then, so
-    // sync the whole file system.
+    // A directory that holds secrets may have search permission but no read permission. Such a
+    // directory cannot be opened for fsync, so sync the whole file system instead.
     const bool readable = access(parent.c_str(), R_OK) == 0;
     KIWI_RETURN_IF_ERROR(readable ? SyncIfWritable(parent, fsync) : SyncIfWritable(path, syncfs));
   }
@@ -311,8 +311,8 @@ Status NewFile::CopyAccess(const std::string& model) {
   struct stat wanted{};
   if (stat(model.c_str(), &wanted) != 0) return errno == ENOENT ? Status() : failure();
   const Status owned = fchown(fd, wanted.st_uid, wanted.st_gid) == 0 ? Status() : failure();
-  // If the group cannot be kept, drop the group permissions, so that they do not pass to another
-  // group.
+  // If the original group cannot be kept, drop the group permissions, so that a different group
+  // does not gain them.
   if (!owned.ok() && fchown(fd, static_cast<uid_t>(-1), wanted.st_gid) != 0) {
     return fchmod(fd, wanted.st_mode & (S_IRWXU | S_IRWXO)) == 0 ? owned : failure();
   }
@@ -320,16 +320,16 @@ Status NewFile::CopyAccess(const std::string& model) {
   const ssize_t size = getxattr(model.c_str(), kAcl, acl.data(), acl.size());
   if (size < 0 && errno == ERANGE) return failure();
   if (size <= 0) {
-    (void)fremovexattr(fd, kAcl);  // The directory may have passed on its default ACL.
+    (void)fremovexattr(fd, kAcl);  // Remove any ACL inherited from the directory's default ACL.
   } else if (fsetxattr(fd, kAcl, acl.data(), static_cast<size_t>(size), 0) != 0) {
     return failure();
   }
   return fchmod(fd, wanted.st_mode & ACCESSPERMS) == 0 ? owned : failure();
 }
 
-// Creates and locks the partial file. The lock is shared, because SystemReader (files.cc) takes a
-// shared lock too. An existing partial file is removed instead of reused, because it may be a link,
-// or another process may have it open.
+// Creates and locks the partial file. The lock is a shared one, because SystemReader (files.cc)
+// must be able to take its own shared lock on the file. An existing partial file is removed rather
+// than reused, because it may be a link, or another process may have it open.
 Status NewFile::CreatePartial() {
   constexpr int kFlags = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
   for (;;) {
@@ -345,7 +345,8 @@ Status NewFile::CreatePartial() {
       if (errno == EWOULDBLOCK) return {StatusCode::kBusy, path_ + " is being written already"};
       if (errno == EINTR) continue;
     }
-    if (!IsNamed(fd_.get(), partial_)) continue;  // Another writer had the lock first.
+    // Retry if another writer renamed or removed the file before we got the lock.
+    if (!IsNamed(fd_.get(), partial_)) continue;
     if (created) return {};
     if (unlink(partial_.c_str()) != 0) return FileError("remove", partial_);
   }
@@ -381,7 +382,7 @@ Status ReplaceFile(const std::string& path, std::string_view content) {
 
 bool ReservedSpace::Take() {
   if (held_) return true;
-  // Check first, because a failed fallocate would briefly fill the disk.
+  // Check the free space first, because a failing fallocate would briefly fill the disk.
   const Result<DiskSpace> disk = DiskSpaceOf(folder_);
   if (disk.ok() && disk->free_bytes < bytes_ + bytes_ / 4) return false;
   fd_.Reset(open(folder_.c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600));

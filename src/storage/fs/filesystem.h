@@ -1,11 +1,11 @@
-// The operating system's files and directories, by path. Code outside this folder must create,
-// rename and remove them through these functions (utils/check.py enforces this), so that two rules
-// of durability are implemented only here:
+// Path-based operations on the operating system's files and directories. Code outside this folder
+// must use these functions to create, rename and remove files (utils/check.py enforces this), so
+// that two durability rules are implemented in one place:
 //
 // - A function that changes a name has made the change durable when it returns.
 // - A process may be killed between a change and its sync. The next process then sees a change that
-//   a power failure could still undo. So it calls CreateDirectories, which also syncs an existing
-//   directory, before it relies on one.
+//   a power failure could still undo. So before relying on a directory, a process must call
+//   CreateDirectories, which syncs the directory even if it already exists.
 //
 // All functions are thread-safe and may block on the disk. Errors are kNotFound, kNoSpace or kIo,
 // and name the path.
@@ -82,14 +82,14 @@ Status CreateDirectories(const std::string& path);
 // Creates a private directory whose path is `prefix` followed by six random characters. The new
 // name is not synced.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
-// Checks that the directory is writable, and creates it if needed. Creates a temporary file in it,
-// because permissions do not reveal a read-only mount.
+// Creates the directory if needed, and checks that it is writable. The check creates a temporary
+// file, because permission bits do not reveal a read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
 // Call this after a successful sync of a file in `directory`, before acknowledging the write.
-// Returns kIo if the write may not be durable after all: if ext4 aborts its journal just before a
-// sync, it drops new names, sizes and extents, and still reports success. SyncDirectory includes
-// this check. Usually takes microseconds, but may wait for the journal.
+// Returns kIo if the write may not be durable after all. That happens when ext4 aborts its journal
+// just before a sync: it drops new names, sizes and extents, but the sync still reports success.
+// SyncDirectory includes this check. Usually takes microseconds, but may wait for the journal.
 Status ConfirmSync(const std::string& directory);
 // Syncs the contents and the name of a file that another program has written. Tolerates pipes,
 // symbolic links and read-only mounts.
@@ -112,9 +112,9 @@ Status CopyFile(const std::string& from, const std::string& to);
 // Suffix of a file or directory that is being written, or whose writer was interrupted.
 inline constexpr char kPartialSuffix[] = ".partial";
 
-// A file that appears under its path atomically. Until Commit, its name ends in kPartialSuffix and
-// its writer holds a lock on it. The next writer removes a partial file that nobody has locked. Not
-// thread-safe.
+// A new file that appears at its path atomically. Until Commit, it is written under a name ending
+// in kPartialSuffix, and is locked by its writer. If a writer finds an unlocked partial file, it
+// removes that leftover. Not thread-safe.
 class NewFile {
  public:
   enum class IfExists : uint8_t {
@@ -128,8 +128,8 @@ class NewFile {
   NewFile& operator=(const NewFile&) = delete;
 
   Status Create();  // The file is private to its owner.
-  // Copies the owner, group, mode and ACL of `model`, if it exists. If this user may not assign
-  // that owner or group, copies as much of the rest as is safe and returns an error.
+  // Copies the owner, group, mode and ACL from the file `model`, if it exists. If the process may
+  // not assign that owner or group, copies as much of the rest as is safe and returns an error.
   Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
   Status Commit();
@@ -168,8 +168,9 @@ class ReservedSpace {
  public:
   ReservedSpace(std::string folder, uint64_t bytes) : folder_(std::move(folder)), bytes_(bytes) {}
 
-  // Reserves the space unless it is already held. Returns false if less than 125 % of that amount
-  // is free. Also returns true if the file system does not support reserving space.
+  // Reserves the space unless it is already reserved. Returns false if the disk's free space is
+  // less than 125% of the amount to reserve. If the file system does not support reserving space,
+  // returns true without reserving any.
   bool Take();
   void Release();
 

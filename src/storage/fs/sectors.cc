@@ -11,7 +11,7 @@ namespace kiwi::storage {
 namespace {
 
 constexpr size_t kCrcOffset = kSectorBytes - sizeof(uint32_t);
-// A SectorWriter frees its buffer after a write if it has grown beyond this size.
+// If a SectorWriter's buffer has grown beyond this size, it is freed after the write.
 constexpr size_t kBufferBytesKept = size_t{4} << 20;
 constexpr size_t kBufferBytesMin = size_t{64} << 10;
 

@@ -21,9 +21,10 @@
 namespace kiwi::storage {
 
 inline constexpr size_t kSectorBytes = 512;
-// The content is followed by the mark (u32) and a CRC-32C of both (u32).
+// The payload size of a sector. The payload is followed by the stream's mark (u32), and by a
+// CRC-32C (u32) that covers both.
 inline constexpr size_t kSectorContentBytes = kSectorBytes - 2 * sizeof(uint32_t);
-// Bytes of the stream in a block.
+// The number of stream bytes that fit in one block.
 inline constexpr size_t kBlockContentBytes = kBlockBytes / kSectorBytes * kSectorContentBytes;
 
 constexpr uint64_t FileOffset(uint64_t position) {
@@ -52,7 +53,7 @@ class SectorWriter {
   // Reserves memory for `bytes` more bytes.
   void Reserve(uint64_t bytes);
   void Append(std::string_view bytes);
-  // Writes all pending bytes with one call.
+  // Writes all appended but unwritten bytes with a single write call.
   Status Write(bool sync);
   Status Sync();
 
@@ -90,8 +91,8 @@ class SectorReader {
   // Reads about `window_bytes` of the file at a time.
   SectorReader(std::shared_ptr<const BlockFile> file, uint32_t mark, size_t window_bytes);
 
-  // Replaces *out with the bytes at [position, position + bytes), which are valid only for kAll.
-  // Returns an error if the file cannot be read.
+  // Replaces *out with the stream's bytes at [position, position + bytes). They are valid only if
+  // the result is kAll. Returns an error if the file cannot be read.
   Result<Found> Read(uint64_t position, uint64_t bytes, std::string* out);
   // File offset of the sector that caused the last Read to return kPart or kDamage.
   uint64_t failed_offset() const { return failed_offset_; }
@@ -109,9 +110,9 @@ class SectorReader {
   uint64_t failed_offset_ = 0;
 };
 
-// Returns the content of the first intact sector in the file's first block, whose sectors are
-// copies of each other. Returns an empty string if the block was never written, and kCorruption if
-// all its sectors are damaged.
+// Reads the file's first block, in which all sectors are copies of each other, and returns the
+// content of the first intact sector. Returns an empty string if the block was never written, and
+// kCorruption if all its sectors are damaged.
 Result<std::string> ReadFirstBlock(const BlockFile& file);
 
 }  // namespace kiwi::storage

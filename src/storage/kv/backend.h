@@ -36,16 +36,16 @@ class FaultInjectionFs;
 // Selects how the engine is tuned.
 enum class Profile {
   kLog,    // The Raft log: little memory, frequent syncs, and short-lived entries.
-  kState,  // Checkpoints of the keyspace: already compressed rows, written in key order.
+  kState,  // Keyspace checkpoints: pre-compressed rows, written in key order.
 };
 
 struct BackendOptions {
   std::string name = "rocksdb";  // a name from Backends()
-  std::string path;              // its directory, created if missing; not used by memory
+  std::string path;  // The backend's directory, created if missing. Not used by the memory backend.
   Profile profile = Profile::kState;
 
-  // Maximum memory for unflushed writes. A Raft log causes little I/O while it is smaller than a
-  // third of this: most of its entries are then deleted before they are written to a table.
+  // Maximum memory for unflushed writes. As long as the Raft log stays below a third of this size,
+  // it causes little I/O, because most entries are deleted before they are flushed to a table.
   size_t write_buffer_bytes = size_t{64} << 20;
   size_t block_cache_bytes = size_t{16} << 20;
   int max_open_files = 256;
@@ -90,7 +90,7 @@ class Iterator {
 };
 
 struct ReadOptions {
-  const Snapshot* snapshot = nullptr;  // null: the latest
+  const Snapshot* snapshot = nullptr;  // If null, reads see the latest data.
   std::string lower;                   // For iterators: the inclusive lower bound, or empty.
   std::string upper;                   // For iterators: the exclusive upper bound, or empty.
 };
@@ -104,7 +104,7 @@ struct Stats {
   uint64_t memory_bytes = 0;  // write buffers and caches
   uint64_t wal_bytes = 0;
   // Totals since the backend was opened. Only on-disk backends fill these in.
-  uint64_t writes = 0;          // batches
+  uint64_t writes = 0;          // The number of batches written.
   uint64_t bytes_written = 0;   // total size of the batches
   uint64_t errors = 0;          // writes and syncs that failed
   metrics::HistogramSum syncs;  // durations of synced writes and of Sync calls
@@ -119,7 +119,7 @@ class Backend {
   virtual Status Sync() = 0;
   // Writes out and frees the write buffers (memtables), so that memory and log files shrink.
   virtual Status Flush() = 0;
-  // Frees the disk space of all deleted data. It may rewrite all other data.
+  // Frees the disk space used by deleted data. This may rewrite all remaining data.
   virtual Status Compact() { return Flush(); }
   // Returns kNotFound if the key does not exist.
   virtual Status Get(const ReadOptions& options, std::string_view key,

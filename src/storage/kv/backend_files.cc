@@ -31,8 +31,8 @@ namespace {
 
 // --- the database of one file ---
 
-// A database that holds one file: its bytes in numbered rows, and its size. The database stays open
-// as long as it has a reader or a writer. Thread-safe.
+// A database that stores a single file, as numbered rows of bytes plus one key for the file's size.
+// The database stays open as long as it has a reader or a writer. Thread-safe.
 class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
  public:
   static Result<std::shared_ptr<FileDatabase>> Create(const BackendOptions& options);
@@ -70,8 +70,8 @@ class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
 
 constexpr size_t kFileRowBytes = 128 << 10;
 constexpr uint64_t kUnsyncedRowsMax = 16;
-// Key of the file's size, which is written last. It sorts after all row keys, so keys arrive in
-// order and the engine never has to merge tables.
+// The key that stores the file's size. It is written last and sorts after all row keys, so all keys
+// are written in order and the engine never has to merge tables.
 constexpr std::string_view kFileSizeKey = "size";
 
 std::string FileRowKey(uint64_t number) {
@@ -274,7 +274,8 @@ class BackendFiles final : public Files {
     const DatabaseLink link{
         .engine = options_.name,
         .folder = fmt::format("{}{:016x}", kDatabaseFolderPrefix, EntropySeed())};
-    (void)CreateDirectories(OptionsOf(link).path);  // If this fails, opening the engine fails.
+    // Errors can be ignored here, because opening the engine below would then fail too.
+    (void)CreateDirectories(OptionsOf(link).path);
     if (const Status status = WriteLink(name, link); !status.ok()) {
       (void)RemoveAll(OptionsOf(link).path);
       return status;
@@ -339,9 +340,9 @@ class BackendFiles final : public Files {
     return links_->Replace(kUnfinishedLinkName, name);
   }
 
-  // Removes the databases that no link refers to, such as those left by a crash. The links must be
-  // durable. OpenBackendFiles does not call this, because a damaged link would then cause its
-  // intact database to be deleted.
+  // Removes the databases that no link refers to, such as those left by a crash. All links must be
+  // durable before this call. OpenBackendFiles does not call this, because an intact database would
+  // then be deleted just because its link is damaged.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;
     for (std::string& name : NamesIn(options_.path)) {
@@ -352,7 +353,7 @@ class BackendFiles final : public Files {
     for (const std::string& name : *names) {
       if (name.starts_with(kDatabaseFolderPrefix)) continue;
       const Result<std::string> folder = DatabaseFolderOf(*links_, name);
-      if (!folder.ok()) return;  // An unreadable link could name any of the databases.
+      if (!folder.ok()) return;  // Remove nothing: the unreadable link could refer to any database.
       unlinked.erase(*folder);
     }
     for (const std::string& folder : unlinked) RemoveDatabase(folder);

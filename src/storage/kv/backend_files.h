@@ -1,7 +1,8 @@
-// Stores files in a backend (docs/decisions/054). Each file is a separate database of 128 KB rows,
-// in a subfolder. A small plain file under the file's own name, the link, names the engine and that
-// subfolder. Replacing a file renames its link and deletes the old subfolder. So the space is freed
-// at once, and a new file never depends on a damaged or failed database.
+// Implements Files on top of a storage backend (docs/decisions/054). Each file is stored as 128 KB
+// rows in a database of its own, in a subfolder. Under the file's own name there is only a small
+// plain file, called the link, which holds the names of the engine and the subfolder. Replacing a
+// file renames its link and deletes the old subfolder. As a result, the space is freed at once, and
+// a new file never depends on a damaged or failed database.
 #pragma once
 
 #include <memory>
@@ -19,9 +20,9 @@ namespace kiwi::storage {
 // even for reading, writes to its database.
 Result<std::unique_ptr<Files>> OpenBackendFiles(const BackendOptions& options);
 
-// Returns the name of the folder that holds the contents of the file `name`, or an empty string if
-// that is a plain file. `directory` must come from OpenFiles. Returns kCorruption for a damaged
-// link.
+// Returns the name of the database folder that holds the contents of the file `name`, or an empty
+// string if `name` is a plain file. `directory` must come from OpenFiles. Returns kCorruption for a
+// damaged link.
 Result<std::string> DatabaseFolderOf(const Files& directory, const std::string& name);
 
 }  // namespace kiwi::storage

@@ -1,4 +1,4 @@
-// Lets config list the backends without including their interface.
+// Lets the config library list the backend names without including the Backend interface.
 #pragma once
 
 #include <string_view>

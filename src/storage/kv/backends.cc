@@ -1,4 +1,5 @@
-// Backends() is the only symbol in this object file, so that a program can replace it at link time.
+// Keep Backends() the only symbol in this object file, so that a program can replace it at link
+// time.
 #include "storage/kv/factory.h"
 
 namespace kiwi::storage {

@@ -10,18 +10,18 @@
 
 namespace kiwi::storage {
 
-// A storage backend. OpenBackend, the choices of the option storage.backend, --print-config and the
-// contract test all read the list in Backends().
+// Describes one kind of storage backend. The list in Backends() drives OpenBackend, the valid
+// values of storage.backend, --print-config and the contract test.
 struct BackendKind {
   std::string_view name;
   // Opens the backend. If on_disk is set, OpenBackend has already created options.path.
   Result<std::unique_ptr<Backend>> (*open)(const BackendOptions& options);
-  bool on_disk = true;   // false: stores nothing, and needs no directory
+  bool on_disk = true;   // If false, the backend persists nothing and needs no directory.
   bool fault_fs = true;  // false: cannot run on a FaultInjectionFs
 };
 
-// backends.cc lists the backends of kiwi-server. A program that defines this function itself is
-// linked with its own list instead, as in examples/storage_lmdb.
+// Returns the available backends. backends.cc defines the list for kiwi-server. Another program can
+// substitute its own list by defining this function itself, as examples/storage_lmdb does.
 std::span<const BackendKind> Backends();
 
 // Opens the backend `options.name`. Errors:

@@ -19,7 +19,8 @@ class FailureLatch {
     return first_;
   }
 
-  // Returns `status` unchanged. If it is the first error, Get() returns that error until Reset().
+  // Returns `status` unchanged. If it is the first error recorded, also stores it, and Get()
+  // returns it until Reset().
   Status Record(Status status) {
     if (status.ok()) return status;
     MutexLock lock(mu_);

@@ -28,8 +28,9 @@ class ClosedIterator final : public Iterator {
   Status status() const override { return ClosedError(); }
 };
 
-// The snapshot that GetSnapshot returns while the engine is closed. Its View makes Resume() fail
-// while it exists, because a reopened engine could not use it.
+// The stand-in that GetSnapshot returns while the engine is closed. It holds a View so that
+// Resume() fails while the stand-in exists, because a reopened engine could not use it as a
+// snapshot.
 class ClosedSnapshot final : public Snapshot {
  public:
   explicit ClosedSnapshot(std::atomic<int>* views) : view_(views) {}
@@ -66,8 +67,8 @@ Result<std::unique_ptr<Backend>> ManagedBackend::Open(const EngineKind& kind,
 
 ManagedBackend::~ManagedBackend() {
   KIWI_CHECK(views_ == 0, "a backend outlives its snapshots and iterators");
-  // An empty write stores the last sync note (wal_order.h). Without it, damage to the last writes
-  // would be mistaken for a torn write.
+  // Do an empty write to store the final sync note (wal_order.h). Without that note, damage to the
+  // last writes would be mistaken for a torn write.
   if (options_.profile == Profile::kLog && failure_.ok() && engine_ && watch_->Check().ok()) {
     (void)engine_->Write({.sync = true}, kind_.new_batch().get());
   }
@@ -87,7 +88,8 @@ Status ManagedBackend::OpenEngine() {
     BackendOptions in_memory = options_;
     in_memory.fault_fs = overlay_.get();
     opened = kind_.open(in_memory, &views_);
-    overlay_->faults().LimitSpace(0);  // Compactions would fill the memory.
+    // Forbid further writes to the overlay, or compactions would fill up the memory.
+    overlay_->faults().LimitSpace(0);
   }
   KIWI_ASSIGN_OR_RETURN(engine_, std::move(opened));
   failure_.Reset();
@@ -174,8 +176,8 @@ Status ManagedBackend::Resume() {
                                         full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
-  // Retry the compaction that found the disk full. Opening has flushed the deletions, so the
-  // compaction may now need less space.
+  // Retry the compaction that failed on a full disk. Reopening the engine has flushed the
+  // deletions, so the compaction may now need less space.
   if (failure_.ok() && compaction_due_.exchange(false)) return failure_.Record(engine_->Compact());
   return failure_.Get();
 }

@@ -3,12 +3,12 @@
 // After the first failed write or sync, the backend writes nothing more. No engine can safely
 // continue after such an error: the operating system may have dropped the data of a failed sync and
 // marked its pages as clean. So Resume() checks that the disk is writable, closes the engine and
-// opens it again. The engine then reads and checks its files, and writes the data to new files with
-// new syncs.
+// opens it again. The engine then reads and checks its files, rewrites the data to new files, and
+// syncs those.
 //
-// An engine writes when it opens. If the disk is too full for that, it is opened on a
-// FaultInjectionFs that keeps all changes in memory, and the backend counts as failed until
-// Resume().
+// Opening an engine requires writing to disk. If the disk is too full for that, the engine is
+// opened on a FaultInjectionFs that keeps all changes in memory, and the backend stays in the
+// failed state until Resume() succeeds.
 #pragma once
 
 #include <atomic>
@@ -29,8 +29,8 @@ namespace kiwi::storage {
 
 // --- engines ---
 
-// Increments *views for its own lifetime. Every iterator and snapshot holds a View, because the
-// engine must not be closed while they exist.
+// Increments *views on construction and decrements it on destruction. Every iterator and snapshot
+// holds a View, because the engine must not be closed while any of them exists.
 class View {
  public:
   explicit View(std::atomic<int>* views) : views_(views) { views_->fetch_add(1); }
@@ -57,7 +57,8 @@ class DiskEngine {
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;
   virtual std::unique_ptr<const Snapshot> GetSnapshot() const = 0;
   virtual Stats GetStats() const = 0;
-  // Returns the size of the files that the engine removes at its next opening, before it writes.
+  // Returns the total size of the leftover files that the engine will delete the next time it
+  // opens, before it writes anything.
   virtual uint64_t LeftoverBytes() const { return 0; }
 };
 
@@ -68,7 +69,8 @@ struct EngineKind {
   // data. `views` outlives the engine.
   Result<std::unique_ptr<DiskEngine>> (*open)(const BackendOptions& options,
                                               std::atomic<int>* views);
-  // Creates a batch that works with every instance of the engine, so that it survives a Resume.
+  // Creates a batch that is not tied to one instance of the engine, so it stays usable after Resume
+  // reopens the engine.
   std::unique_ptr<WriteBatch> (*new_batch)();
 };
 
@@ -86,7 +88,8 @@ std::string_view ToView(const Slice& s) {
   return {s.data(), s.size()};
 }
 
-// Both engines report a locked directory as an I/O error of their LOCK file.
+// Detects a locked directory by the error's text. LevelDB and RocksDB both report it as an I/O
+// error on their LOCK file.
 inline bool SaysLocked(std::string_view message) {
   return message.find("LOCK") != std::string_view::npos &&
          message.find("lock ") != std::string_view::npos;
@@ -129,7 +132,7 @@ class ManagedBackend final : public Backend {
  private:
   ManagedBackend(const EngineKind& kind, const BackendOptions& options)
       : kind_(kind), options_(options) {}
-  // Opens the engine. Sets failure_ if it cannot write, and resets it otherwise.
+  // Opens the engine. Sets failure_ if the engine cannot write, and clears failure_ otherwise.
   Status OpenEngine() KIWI_REQUIRES(gate_);
   // Records the result of a flush or compaction in failure_. After kNoSpace, the next Resume()
   // compacts again.
@@ -145,7 +148,8 @@ class ManagedBackend final : public Backend {
   mutable std::atomic<int> views_{0};
   // Held shared while the engine is in use, and exclusively while it is being replaced.
   mutable SharedMutex gate_;
-  // Holds the changes of an engine that was opened on a full disk in memory. Otherwise null.
+  // An in-memory overlay that holds the engine's changes if it was opened on a full disk. Otherwise
+  // null.
   std::unique_ptr<FaultInjectionFs> overlay_ KIWI_GUARDED_BY(gate_);
   // Null if the last attempt to reopen the engine failed.
   std::unique_ptr<DiskEngine> engine_ KIWI_GUARDED_BY(gate_);

@@ -13,7 +13,7 @@
 namespace kiwi::storage {
 namespace {
 
-using Value = std::shared_ptr<const std::string>;  // null: deleted
+using Value = std::shared_ptr<const std::string>;  // Null marks a deleted key.
 using Sequence = uint64_t;
 
 struct Version {
@@ -72,7 +72,7 @@ class MemoryBatch final : public WriteBatch {
   size_t bytes_ = 0;
 };
 
-// The map, shared by the backend with its snapshots and iterators.
+// The map itself, which the backend shares with its snapshots and iterators.
 class Store {
  public:
   void Apply(const std::vector<Op>& ops) KIWI_EXCLUDES(mu_) {
@@ -144,8 +144,8 @@ class Store {
     return nullptr;
   }
 
-  // Stores a new version of the key at `it`; null deletes it. May erase `it`, and returns its
-  // successor.
+  // Stores a new version of the key at `it`; a null `value` deletes the key. Returns the iterator
+  // after `it`, because `it` may be erased.
   Map::iterator Set(Map::iterator it, Value value) KIWI_REQUIRES(mu_) {
     Versions& versions = it->second;
     if (versions.empty()) bytes_ += it->first.size();
@@ -161,7 +161,8 @@ class Store {
     return std::next(it);
   }
 
-  // Keeps only the newest version, or erases a deleted key.
+  // Drops all but the newest version of the key at `it`, and erases the key entirely if it is
+  // deleted.
   Map::iterator Prune(Map::iterator it) KIWI_REQUIRES(mu_) {
     Versions& versions = it->second;
     for (size_t i = 0; i + 1 < versions.size(); ++i) {
@@ -177,7 +178,7 @@ class Store {
   Map map_ KIWI_GUARDED_BY(mu_);
   Sequence last_ KIWI_GUARDED_BY(mu_) = 0;
   std::multiset<Sequence> pins_ KIWI_GUARDED_BY(mu_);
-  // Keys that changed while a sequence was pinned, and may need pruning.
+  // Keys that changed while a snapshot or iterator was open, and may have old versions to prune.
   std::vector<std::string> stale_ KIWI_GUARDED_BY(mu_);
   uint64_t bytes_ KIWI_GUARDED_BY(mu_) = 0;
 };

@@ -67,8 +67,8 @@ bool ValidAt(std::string_view file, size_t at) {
          ChecksumHolds(file, at, record, record.length);
 }
 
-// Returns true if a valid record follows the damage. A payload could imitate one only on purpose;
-// see storage/README.md.
+// Returns true if a valid record follows the damage. Payload bytes could look like a valid record
+// only if they were crafted to; see storage/README.md.
 bool ValidRecordFollows(std::string_view file, size_t damage) {
   for (size_t at = BlockEnd(damage); at < file.size(); at += kBlock) {
     if (ValidAt(file, at)) return true;
@@ -80,7 +80,8 @@ bool ValidRecordFollows(std::string_view file, size_t damage) {
   return false;
 }
 
-// Returns true if a sector after `from` is all zeros, as if a crash had kept it from the disk.
+// Returns true if any sector after `from` is all zeros, which suggests that a crash kept it from
+// being written.
 bool HasUnwrittenSectors(std::string_view file, size_t from) {
   const size_t first = (from + kSector - 1) / kSector * kSector;
   for (size_t at = first; at < file.size(); at += kSector) {
@@ -89,8 +90,8 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
   return AllZeros(file.substr(from));
 }
 
-// Returns where the invalid record at `at` ends. The header itself may be damaged, so its length is
-// trusted only if its type is valid, and only up to the next valid record.
+// Returns the end offset of the invalid record at `at`. The header itself may be damaged, so the
+// length field is trusted only if the record type is valid, and only up to the next valid record.
 size_t EndOfInvalid(std::string_view file, size_t at) {
   const Record record = HeaderAt(file, at);
   size_t end = at + kHeader;
@@ -100,8 +101,9 @@ size_t EndOfInvalid(std::string_view file, size_t at) {
   return end;
 }
 
-// Returns the offset of a part of the record at `at` that is all zeros up to the end of its sector
-// or of the record. A power failure may have kept that sector from reaching the disk.
+// Looks in the record at `at` for a run of zeros that extends to the end of a sector or of the
+// record, and returns its offset. Such a run suggests that a power failure kept the sector from
+// reaching the disk.
 std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   if (at + kHeader > file.size()) return std::nullopt;
   const size_t end = EndOfInvalid(file, at);
@@ -234,8 +236,8 @@ void ManifestSummary::Take(std::string_view record) {
       case kMaxColumnFamily:
         more = GetVarint(&record, &number);
         break;
-      // Stop at an unknown field that cannot be skipped. Such fields, for example tables, come last
-      // and are not needed.
+      // Stop at an unknown field that cannot be skipped. Such fields, for example table lists, come
+      // last in an edit, and the summary does not need them.
       default:
         more = (tag & kSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
     }
@@ -255,7 +257,7 @@ bool IsTable(std::string_view name) { return name.ends_with(".sst") || name.ends
 // Checks that the sequence numbers of the logged batches have no gaps.
 class SequenceCheck {
  public:
-  // Writes up to `covered` need not be in the logs.
+  // Writes up to sequence number `covered` are allowed to be absent from the logs.
   explicit SequenceCheck(uint64_t covered) : covered_(covered) {}
 
   static constexpr size_t kBatchHeader = 12;  // sequence number u64, count u32
@@ -310,15 +312,17 @@ Status CheckWal(const DiskFiles& files, const std::string& name, bool is_last,
   return files.Cut(name, scan.valid_end);
 }
 
-// Returns true if the logs hold any write.
+// Checks the write-ahead logs. On success, returns whether they contain any writes.
 Result<bool> CheckWals(const DiskFiles& files, const std::vector<std::string>& names,
                        const ManifestSummary& manifest) {
   std::map<uint64_t, std::string> wals;
   for (const std::string& name : names) {
     const uint64_t number = WalNumber(name);
-    // Skip obsolete logs, as the engines do. A crash can bring a deleted one back in any condition.
+    // Skip obsolete logs, as the engines do. A deleted log can reappear after a crash, possibly
+    // damaged.
     if (number < manifest.log_number) continue;
-    // Skip empty logs, so that the last log with data is the one that may have a torn tail.
+    // Skip empty logs, so that the last non-empty log counts as the final one and may have a torn
+    // tail.
     KIWI_ASSIGN_OR_RETURN(const uint64_t size, files.Size(name));
     if (size > 0) wals.emplace(number, name);
   }
@@ -344,8 +348,9 @@ Status CheckDatabase(const DiskFiles& files, const std::vector<std::string>& nam
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(current));
   const LogScan scan =
       ScanLog(bytes, std::string::npos, [&](std::string_view record) { summary->Take(record); });
-  // Truncate the MANIFEST before an unwritten sector if the write-ahead logs hold all writes since
-  // the remaining edits. The engine itself checks that the tables exist.
+  // If the MANIFEST has an unwritten sector, truncate it to the last complete edit, provided that
+  // the write-ahead logs contain every write made after that edit. The engine itself checks that
+  // the tables exist.
   if (scan.gap && scan.valid_end != 0) {
     const Result<bool> logged = CheckWals(files, wals, *summary);
     if (logged.ok() && *logged) return files.Cut(current, scan.valid_end);
@@ -375,7 +380,7 @@ Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory,
   if (!check.is_new) {
     KIWI_RETURN_IF_ERROR(CheckDatabase(files, check.files, wals, &check.manifest));
   } else if (has_tables || !wals.empty()) {
-    // An engine would treat this as a new database, and delete the existing files.
+    // Without CURRENT, the engine would treat this as a new database and delete the existing files.
     return Damaged(files.Path("CURRENT"), "is missing, although there are data files");
   }
   return check;

@@ -1,6 +1,6 @@
-// Checks a directory of RocksDB or LevelDB before the engine opens it, because the engines' own
-// recovery tolerates damage that loses acknowledged writes. Both use the same file names and log
-// format.
+// Checks a RocksDB or LevelDB directory before the engine opens it, because the engines' own
+// recovery silently accepts damage that loses acknowledged writes. Both engines use the same file
+// names and log format.
 #pragma once
 
 #include <cstdint>
@@ -41,8 +41,8 @@ struct LogScan {
   uint64_t valid_end = 0;  // end of the last complete record
   uint64_t offset = 0;     // start of the incomplete write or of the damage
   std::string what;        // description for the error message
-  // The file offset of zeros in the invalid record at `offset` that look like an unwritten sector,
-  // if there are any.
+  // Set if the invalid record at `offset` contains a run of zeros that looks like an unwritten
+  // sector. Holds the file offset of those zeros.
   std::optional<uint64_t> gap;
 };
 
@@ -56,7 +56,7 @@ struct ManifestSummary {
   // Write-ahead logs below this number are no longer needed. For LevelDB, the log with this number
   // must exist.
   uint64_t log_number = 0;
-  // Writes up to this sequence number need not be in the logs.
+  // Writes up to this sequence number are allowed to be absent from the write-ahead logs.
   uint64_t last_sequence = 0;
 
   // Updates the summary from one MANIFEST record (a version edit). Call it for all records, in
@@ -77,12 +77,13 @@ struct RecoveryCheck {
 // - A write-ahead log or the MANIFEST is damaged, or a log other than the last one is incomplete.
 // - CURRENT is missing, or does not name a MANIFEST.
 // - The sequence numbers show that writes are missing between the tables and the logs, or between
-//   two logs. Then either a log file was lost, or the MANIFEST's last edit, which recorded that the
-//   log's writes had moved to a table.
+//   two logs. This means that a log file was lost, or that the MANIFEST lost its last edit, which
+//   recorded that the log's writes had moved to a table.
 //
-// Repairs what a crash can cause, by truncating the file durably. The last log is truncated at an
-// incomplete write, or at a gap (zeroed sectors) that no sync note covers (wal_order.h). The
-// MANIFEST is truncated at a gap if the logs hold all writes since its remaining edits.
+// Damage that a crash can cause is repaired by truncating the file durably. The last log is
+// truncated at an incomplete write, or at a gap (zeroed sectors) that no sync note covers
+// (wal_order.h). The MANIFEST is truncated at a gap if the logs contain every write made after the
+// last edit before that gap.
 //
 // The caller must hold the directory's lock. `fault_fs` may be null.
 Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);

@@ -1,13 +1,13 @@
-// Makes write-ahead logs durable in order: before a new one is created, all older ones are synced.
-// Otherwise, a crash soon after an engine has switched logs could keep records of the new file and
-// lose some of the old one. LevelDB would even acknowledge a sync of the new file while the end of
-// the old one is only in memory. Because of this order, recovery can require all log files but the
-// last to be complete. The cost is one sync per memtable.
+// Makes write-ahead log files durable in order: before a new file is created, all older ones are
+// synced. Otherwise, a crash soon after an engine has switched files could keep records in the new
+// file and lose some in the old one. LevelDB would even acknowledge a sync of the new file while
+// the end of the old one is only in memory. Because of this order, recovery can require all log
+// files but the last to be complete. The cost is one sync per memtable.
 //
 // Within the last file, a power failure may keep any subset of the unsynced pages. So the first
 // write after a sync carries a sync note, which says how much of the file was durable. Zeroed
-// sectors within that part are damage; later ones are a torn write (recovery_check.h). A clean
-// close writes a final note.
+// sectors within the durable part indicate damage, whereas zeroed sectors after it indicate a torn
+// write (recovery_check.h). A clean close writes a final note.
 #pragma once
 
 #include <atomic>
@@ -24,8 +24,8 @@ namespace kiwi::storage {
 inline bool IsWalPath(std::string_view path) { return path.ends_with(".log"); }
 // Returns the number in the name of a log file.
 uint64_t WalNumber(std::string_view path);
-// Returns how many bytes of write-ahead log `number` were durable, according to the sync notes in
-// its contents `bytes`.
+// Scans `bytes`, the contents of write-ahead log `number`, for sync notes, and returns how many
+// bytes they say were durable.
 uint64_t NotedSyncedBytes(uint64_t number, std::string_view bytes);
 
 // One object per database. Thread-safe.
@@ -58,7 +58,7 @@ class WalOrder {
     MutexLock lock(mu_);
     open_.insert(file);
   }
-  // Unregisters the file, after waiting for a running SyncOpen.
+  // Unregisters the file. If SyncOpen is running, waits for it to finish first.
   void Remove(File* file) {
     MutexLock lock(mu_);
     open_.erase(file);
@@ -72,8 +72,8 @@ class WalOrder {
     return {};
   }
   // Returns a sync note that the engine must put into its write-ahead log with the next write, or
-  // an empty string if nothing was synced since the last call. Used as a key, a note sorts before
-  // all printable keys.
+  // an empty string if nothing was synced since the last call. If the note is used as a key, it
+  // sorts before all printable keys.
   std::string TakeSyncNote();
 
  private:

@@ -20,7 +20,7 @@ namespace kiwi::shards {
 namespace {
 
 constexpr int64_t kCaughtUpLagMs = 1000;
-// On a node without writes, the last mean sync time stays valid for this long.
+// If no new log syncs occur, the last mean sync duration is still reported for this long.
 constexpr int64_t kSyncMemoryNs = 10'000'000'000;
 
 }  // namespace
@@ -40,8 +40,8 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
-  // The planner counts all data of an evicting node as free space, so require that at least half of
-  // the data is evictable. A few keys with a TTL are not enough.
+  // If `evicts` is set, the planner counts all of the node's data as free space. So set it only if
+  // at least half of the data is evictable; a few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
   // Followers measure their slots too, because they may become the leader before the next Refresh.
   std::vector<uint64_t> slot_bytes;
@@ -119,8 +119,8 @@ Status CheckCaughtUp(const membership::ClusterReport& cluster, uint64_t id) {
   return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
 }
 
-// Returns an error unless action.node is a learner, or action.successor is another voter and has
-// caught up.
+// Checks that action.node may be removed: either it is a learner, or action.successor is a
+// different voter that has caught up.
 Status CheckRemoval(const membership::ClusterReport& cluster, const Action& action) {
   const membership::MemberReport* const member = FindMember(cluster, action.node);
   if (member != nullptr && member->role == "learner") return {};

@@ -1,8 +1,8 @@
-// The balancer's agent on each node. It measures the node's vitals. On a shard's leader it also
-// carries out actions and lists the sizes of the slots, and on an uninitialized node it says
-// whether the node could be a spare.
+// The balancer's agent, which runs on every node and measures the node's vitals. On a shard's
+// leader it also carries out the balancer's actions and reports slot sizes. On an uninitialized
+// node it reports whether the node could be a spare.
 //
-// Plans are based on reports, which may be stale. So the agent checks each action against the
+// The balancer plans from reports, which may be stale, so the agent checks each action against the
 // shard's actual members.
 #pragma once
 
@@ -22,11 +22,11 @@
 
 namespace kiwi::shards {
 
-// Converts the leader's view of another member into the form that its report carries.
+// Converts the leader's view of a follower into the FollowerVitals for the leader's report.
 FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
 
-// Measures this node's vitals, and the sizes of its slots. Refresh does all work that may block, so
-// that a busy keyspace or a hung disk delays no report.
+// Measures this node's vitals and slot sizes. All work that may block happens in Refresh, so a busy
+// keyspace or a hung disk never delays a report.
 class VitalsMeter {
  public:
   // `measure_machine` fills in the host, the zone, the load, the memory and the disk. `membership`
@@ -49,9 +49,9 @@ class VitalsMeter {
   const LocalShard local_;
   membership::MembershipAdmin& membership_;
   const std::function<Vitals()> measure_machine_;
-  // Only Refresh uses these fields, and updates them when it sees new syncs of the log: the total
-  // number and duration of all syncs, the time of that update, and the mean duration of the new
-  // syncs.
+  // Log sync statistics, used only by Refresh and updated whenever it sees new syncs. In order: the
+  // total sync count, the total sync duration, the time of the last update, and the mean duration
+  // of the syncs that were new in that update.
   uint64_t syncs_ = 0;
   uint64_t syncs_ns_ = 0;
   int64_t synced_at_ns_ = 0;
@@ -66,7 +66,7 @@ class VitalsMeter {
 // Thread-safe.
 class BalancerAgent {
  public:
-  // The pointers must outlive the agent. The functions run on its thread, and may block.
+  // The pointers must outlive the agent. The callbacks run on the agent's thread, and may block.
   struct Collaborators {
     membership::MembershipAdmin* membership = nullptr;
     Migrator* migration = nullptr;
@@ -97,8 +97,8 @@ class BalancerAgent {
   const Collaborators parts_;
   VitalsMeter meter_;
   mutable Mutex mu_;
-  // The balancer's score for this node, and the monotonic time at which it expires. The balancer
-  // sends the score each second while it is below 100.
+  // The health score that the balancer last sent to this node, and the monotonic time at which it
+  // expires. The balancer resends the score every second as long as the score is below 100.
   int told_score_ KIWI_GUARDED_BY(mu_) = 100;
   int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;

@@ -141,8 +141,8 @@ void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& sh
 
 void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                        const Policy& policy) {
-  // Keep the slot sizes for kSizesHoldMs. Otherwise every round would fetch them while the data
-  // cannot be balanced.
+  // Cache the slot sizes for kSizesHoldMs. Otherwise, in a cluster that cannot be balanced, every
+  // planning round would fetch them again.
   if (snapshot->now_ms - tenure_.sizes_ms > kSizesHoldMs) {
     tenure_.sizes.clear();
     tenure_.sizes_ms = snapshot->now_ms;
@@ -163,8 +163,8 @@ void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shard
   if (decision.action && local_.store->state()->directory.balancing) Begin(*decision.action);
 }
 
-// Plans the next action, fetching slot sizes on demand. The loop ends, because each shard is
-// fetched at most once.
+// Plans the next action, fetching slot sizes on demand. The loop terminates because each shard's
+// sizes are fetched at most once.
 Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                           const Policy& policy) {
   // Plan nothing while a shard is down: it may be about to be recovered, and moving slots would
@@ -194,8 +194,8 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
 
 // --- Actions ---
 
-// Sends the action to the leader of its shard. An action that only changes the directory goes there
-// too, so that the leader checks Action::members.
+// Sends the action to the leader of the affected shard. Even an action that only changes the
+// directory is sent there, so that the leader can check Action::members.
 void Balancer::Begin(const Action& action) {
   KIWI_DCHECK(!tenure_.acting, "the balancer runs one action at a time");
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
@@ -213,7 +213,7 @@ void Balancer::Finish(const Action& action, Status status) {
   const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
   if (status.ok() && change) status = local_.LogDurably(*change);
   tenure_.history.Note(action, status.ok(), local_.NowMs());
-  // A migration that has begun is counted when it ends.
+  // A migration that started successfully is counted later, when it ends.
   if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
 }
 
@@ -227,7 +227,8 @@ void Balancer::Count(const Action& action, const Status& status) {
 
 // --- Requests of operators ---
 
-// All questions are idempotent, so an unknown outcome becomes kBusy, which invites a retry.
+// All questions are idempotent, so a call with an unknown outcome returns kBusy to make the caller
+// retry.
 Result<BalancerAnswer> Balancer::Ask(BalancerQuestion question) {
   if (!local_.store->state()->sharded())
     return Status(StatusCode::kInvalidArgument, "this cluster has no shards");

@@ -1,6 +1,6 @@
-// Runs the planner (cluster/shards/plan/planner.h) on the first shard's leader, and has the agents
-// carry out its actions, one at a time. On all other nodes it only forwards operators' questions to
-// that leader.
+// Runs the planner (cluster/shards/plan/planner.h) on the leader of shard 1, and has the agents
+// carry out the planned actions, one at a time. On all other nodes the balancer only forwards
+// operator queries to that leader.
 #pragma once
 
 #include <array>
@@ -35,7 +35,7 @@ struct NodeHealth {
 };
 
 struct PlanStep {
-  std::string action;  // "wait" if the description names an obstacle.
+  std::string action;  // "wait" if `description` explains why the balancer cannot act.
   std::string description;
   // Only migrations have the following fields.
   ShardId source = kNoShard;
@@ -52,7 +52,7 @@ struct SpareStatus {
   Spare spare;
   std::string host;
   std::string zone;
-  std::string problem;  // The reason why a free spare is unusable, if it is.
+  std::string problem;  // Why a free spare is unusable; empty if there is no problem.
 
   static auto Fields(auto& s) { return std::tie(s.spare, s.host, s.zone, s.problem); }
 };
@@ -71,7 +71,7 @@ enum class BalancerQuestion : uint8_t {
   kSpares,
 };
 
-// Only the list that was asked for is filled.
+// The answer to a BalancerQuestion. Only the list that was asked for is filled in.
 struct BalancerAnswer {
   std::vector<NodeHealth> nodes;
   std::vector<PlanStep> steps;
@@ -83,7 +83,7 @@ struct BalancerAnswer {
 // Thread-safe.
 class Balancer {
  public:
-  // The balancer's inputs. Both functions are called on its thread.
+  // The balancer's inputs. Both functions are called on the balancer's thread.
   struct Sources {
     std::function<std::vector<ReceivedReport>()> reports;
     std::function<Policy()> policy;
@@ -106,11 +106,12 @@ class Balancer {
   // The balancer's state for one term in which this node leads shard 1. A new term discards it.
   struct Tenure {
     uint64_t term = 0;
-    uint64_t first_index = 0;  // The directory is current once this entry is applied.
+    // The local directory is up to date once the log entry at this index has been applied.
+    uint64_t first_index = 0;
     History history;
     std::map<Address, SpareState> spares;
     std::map<ShardId, SlotSizes> sizes;
-    int64_t sizes_ms = 0;  // `sizes` were fetched after this time
+    int64_t sizes_ms = 0;  // When `sizes` was last cleared; all its entries are newer.
     int64_t planned_ms = kLongAgoMs;
     int64_t polled_ms = kLongAgoMs;
     bool acting = false;
@@ -150,8 +151,8 @@ class Balancer {
   ServiceThread thread_;
 };
 
-// Gives the status page the health scores of all nodes without making it wait for the first shard.
-// Thread-safe. Causes no traffic unless it is read.
+// Caches the health scores of all nodes, so that the status page need not wait for shard 1.
+// Thread-safe. Sends requests only when Read is called.
 class HealthCache {
  public:
   explicit HealthCache(const LocalShard& local) : local_(local) {}
@@ -166,7 +167,7 @@ class HealthCache {
   const LocalShard local_;
   Mutex mu_;
   std::vector<NodeHealth> nodes_ KIWI_GUARDED_BY(mu_);
-  int64_t valid_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic, like the next field
+  int64_t valid_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Monotonic time.
   int64_t next_question_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

@@ -77,9 +77,9 @@ std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& di
   return places;
 }
 
-// A node belongs to another copy of the shard if it has the id of `subject`'s leader, or leads from
-// an address that `subject` does not list. A follower at such an address proves nothing: it may be
-// a former member that has not learned of its removal.
+// A node belongs to another copy of the shard if it has the same node id as `subject`'s leader, or
+// if it is a leader at an address that `subject` does not list. A follower at such an address
+// proves nothing: it may be a former member that has not learned of its removal.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes) {
   for (const identity::Surveyed& node : nodes) {

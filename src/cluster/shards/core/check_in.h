@@ -1,16 +1,16 @@
-// The rules, without I/O, that keep an older copy of a shard from serving.
+// The rules that keep an outdated copy of a shard from serving. This file does no I/O.
 //
 // A shard cannot tell from its own disks whether they were rolled back or copied. So after a cold
-// start, in which all of its nodes were down at once, it checks in: its leader presents a
-// description of the shard (Standing) to the leader of another shard, its witness, and serves once
-// the witness has confirmed it. The witness can judge because it has logged the shard's generation,
-// members, slots and version of the users. A serving node vouches for the other members of its
-// shard, so a shard that keeps running needs no witness.
+// start, in which all of its nodes were down at once, the shard checks in: its leader sends a
+// description of the shard (a Standing) to the leader of another shard, called the witness. The
+// shard serves once the witness has confirmed the description. The witness can judge it because the
+// witness's own log records the shard's generation, members, slots and ACL users version. A serving
+// node vouches for the other members of its shard, so a shard that keeps running needs no witness.
 //
-// A running shard keeps checking in, and asks all other shards in turn while its witness is silent.
-// Each shard that is asked also checks itself against the Standing that it receives. Any shard that
-// learns that it has lost a change stops serving until an operator runs `kiwi-ctl recover`
-// (generation.h).
+// A running shard still checks in periodically. While its witness does not answer, it asks all
+// other shards in turn. Each shard that is asked also checks its own state against the Standing
+// that it receives. If a shard learns that it has lost a change, it stops serving until an operator
+// runs `kiwi-ctl recover` (generation.h).
 #pragma once
 
 #include <cstdint>
@@ -26,19 +26,19 @@
 
 namespace kiwi::shards {
 
-// Returns the witness of shard `id`: shard 1, or for shard 1 the next lowest shard. Returns
-// kNoShard if there is none.
+// Returns the witness of shard `id`, or kNoShard if there is none. Shard 1 is the witness of all
+// other shards, and its own witness is the lowest-numbered other shard.
 ShardId WitnessOf(ShardId id, const Directory& directory);
 
-// A leader's description of its shard for a check-in, taken after it has applied all committed
-// entries.
+// The description of a shard that its leader sends in a check-in. The leader captures it after
+// applying all committed entries.
 struct Standing {
   uint64_t cluster_id = 0;
   ShardInfo shard;  // The entry that the directory should have for this shard.
   ShardState state;
   uint64_t node = 0;  // The leader's node id.
-  uint64_t run = 0;   // Random for each start of the leader's process.
-  bool cold = false;  // The leader has not checked in yet, so it does not serve.
+  uint64_t run = 0;   // Random id, chosen anew each time the leader's process starts.
+  bool cold = false;  // True if the leader has not completed a check-in yet, and so is not serving.
 
   bool HasWitness(ShardId id) const { return WitnessOf(shard.id, state.directory) == id; }
   bool Valid() const { return shard.id != kNoShard && shard.FindNode(node) != nullptr; }
@@ -50,7 +50,7 @@ struct Standing {
 
 // The shard-related part of a node's self-description, encoded in identity::NodeView::shard.
 struct ShardView {
-  ShardState state;  // as applied on this node
+  ShardState state;  // The state that this node has applied.
   uint64_t users_version = 0;
   identity::Condition condition;  // kServing once the node has checked in, or needs no witness.
   uint64_t run = 0;
@@ -63,11 +63,12 @@ struct ShardView {
 
 // Checks the shard `subject` against what another shard, `knower`, has logged about it. Returns
 // kServing if `subject` is confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold
-// `knower` may itself be an older copy, so it confirms only the shard that is its witness.
+// `knower` may itself be an outdated copy, so it confirms `subject` only if `subject` is the
+// knower's own witness.
 //
-// `subject` must be captured no earlier than `knower`, or it may look outdated. Before `subject`
-// serves, its witness must log UpdateShard, and `subject` must take any newer users from the
-// witness.
+// `subject` must be captured no earlier than `knower`, or `subject` may wrongly look outdated.
+// Before `subject` serves, its witness must log UpdateShard, and `subject` must adopt any newer ACL
+// users from the witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.
@@ -76,9 +77,9 @@ std::string WhyNoSpare(const identity::NodeView& node);
 // Returns the addresses at which the witness shard must look for another running copy of the shard
 // `subject`.
 std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
-// Returns kFenced if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
-// A cold `subject` gets kWaiting if most of its listed voters are silent, because they may be the
-// original.
+// Examines the `nodes` surveyed at PlacesOfCopies. Returns kFenced if one of them belongs to
+// another copy of `subject`. Returns kWaiting if `subject` is cold and most of its listed voters do
+// not answer, because those voters may be the original shard. Otherwise returns kServing.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes);
 

@@ -75,13 +75,14 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
     return {StatusCode::kBusy, "this shard needs recovery"};
   }
   Directory& own = state.directory;
-  // Shard 1 raises its version if another shard has a different directory of the same version, as
-  // after an interrupted removal. Otherwise that shard would never replace its copy.
+  // Shard 1 raises its directory version if another shard has a different directory with the same
+  // version, as can happen after an interrupted removal. Otherwise the other shard would never
+  // replace its copy.
   const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
                         change.directory.shards != own.shards;
-  // Do not adopt the new owner of slots that this shard is importing: a migration's target must
-  // learn of the commit only through kActivate. Until the witness has logged the commit, a recovery
-  // of the source may undo it.
+  // Do not adopt the new owner of slots that this shard is importing. A migration's target must
+  // learn of the commit only through kActivate, because until the witness has logged the commit, a
+  // recovery of the source may still undo the migration.
   SlotMap slots = own.slots;
   const SlotSet arriving = state.Arriving();
   for (const SlotMap::Run& run : change.directory.slots.runs()) {
@@ -105,8 +106,8 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   Directory merged = change.directory;
   merged.Merge(state.directory);
   KIWI_RETURN_IF_ERROR(CheckUnused(state, merged.slots, change.shard));
-  // A shard must not leave while it knows slot epochs that shard 1 lacks, because they would be
-  // lost with it.
+  // Refuse to remove this shard while it knows of slot epochs that shard 1 lacks, because the
+  // removal would lose those epochs.
   if (change.shard == state.id && merged.slots != change.directory.slots)
     return DirectoryHasChanged();
   state.directory = std::move(merged);
@@ -115,8 +116,8 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
 }
 
 // Raises the epoch of the owned slots to at least the generation id. That id begins with a
-// timestamp, so it exceeds the epochs of earlier recoveries that this shard does not know of. If a
-// clock was wrong, kEpochGap still puts the new epoch above those of all migrations.
+// timestamp, so it also exceeds the epochs set by earlier recoveries, even ones unknown to this
+// shard. If a clock was wrong, kEpochGap still puts the new epoch above those of all migrations.
 Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   constexpr uint64_t kEpochGap = 1'000'000;
   if (!std::exchange(state.unsettled, false)) return {};
@@ -139,8 +140,8 @@ Status EditDirectory(ShardState& state, const ListShard& change) {
   const ShardInfo& shard = change.entry;
   if (shard.id == kNoShard || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
-  // Raise last_id, because a shard 1 that was restored from a backup has forgotten the numbers it
-  // reserved later.
+  // Raise last_id too: if shard 1 was restored from a backup, it has forgotten the shard ids that
+  // it reserved after the backup.
   directory.last_id = std::max(directory.last_id, shard.id);
   if (directory.Find(shard.id) == nullptr) directory.Put(shard);
   return {};

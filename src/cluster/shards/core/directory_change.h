@@ -1,15 +1,16 @@
-// Pure functions by which a shard's log changes the directory, or its copy of it.
+// Pure functions that apply logged changes to the directory, or to a shard's copy of it.
 //
 // Adding a shard takes two log entries. Shard 1 reserves a shard id (ReserveShardId), bootstraps
 // the new shard on uninitialized nodes under that id, and then lists it in the directory
 // (ListShard). An unlisted shard neither serves nor gets slots, so the steps may be interrupted
 // anywhere, and repeated.
 //
-// Removing a shard takes two entries too. First the shard drops itself from its own copy of the
-// directory (ForgetShard), which it does only while it has no slots and no migrations. From then on
-// it refuses imports. Shard 1 then unlists it, unless the directory has changed meanwhile, because
-// a newer directory makes the shard accept imports again. If the shard is dead, all other shards
-// log ForgetShard instead, so that none of them begins a migration to it.
+// Removing a shard takes two entries too. First the departing shard drops itself from its own copy
+// of the directory (ForgetShard), which it does only while it has no slots and no migrations. From
+// then on it refuses imports. Shard 1 then unlists it, unless the directory has changed meanwhile,
+// because a newer directory would make the departing shard accept imports again. If the departing
+// shard is dead, all other shards log ForgetShard instead, so that none of them begins a migration
+// to it.
 #pragma once
 
 #include <cstdint>
@@ -31,15 +32,15 @@ struct CreateDirectory {
 
 // --- Changes that any shard accepts ---
 
-// Replaces the entry of a listed shard that has checked in, unless the stored entry is newer.
+// Updates a listed shard's directory entry after a check-in, unless the stored entry is newer.
 struct UpdateShard {
   ShardInfo entry;
 
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Adopts the newer parts of another shard's directory. Refused if that directory shows a change
-// that this shard has lost, because merging would hide the loss.
+// Adopts the newer parts of another shard's directory. Refused if that directory reveals that this
+// shard has lost a change, because merging would hide the loss.
 struct MergeDirectory {
   Directory directory;
 
@@ -126,8 +127,9 @@ using DirectoryChange =
                  ListShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare, UpdateSpare,
                  UnlistSpare, SettleSlots>;
 
-// Applies the change. It is safe to apply a duplicate or delayed one. Returns kBusy if a later
-// attempt may succeed, and kInvalidArgument if none will. An error leaves the state unchanged.
+// Applies `change` to `state`. Duplicate or delayed changes are safe to apply. Returns kBusy if a
+// later attempt may succeed, and kInvalidArgument if none will. An error leaves the state
+// unchanged.
 Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change);
 
 }  // namespace kiwi::shards

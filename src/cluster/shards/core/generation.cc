@@ -46,8 +46,8 @@ Directory Without(Directory directory, const SlotSet& slots) {
   return directory;
 }
 
-// Returns the slots of exports that are committed in the recovered log, but whose target has since
-// deleted its copy.
+// Returns the slots of exports that must be undone: the recovered log shows them as committed, but
+// the target has since deleted the copied keys.
 SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
   SlotSet slots;
   for (const Migration& migration : state.exports) {
@@ -110,12 +110,13 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
   return start;
 }
 
-// Merges `start` into `state` instead of replacing it, because the recovered log may hold a kCommit
-// or kActivate step that `start` was planned without.
+// Merges `start` into `state` instead of replacing `state`, because the recovered log may hold a
+// kCommit or kActivate step that was unknown when `start` was planned.
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
   const SlotSet overruled = OverruledSlots(state, start);
-  // For equal epochs start.directory wins, because it names the owner that shard 1 knows.
+  // If a slot has the same epoch in both directories, start.directory wins, because it names the
+  // owner that shard 1 knows.
   Directory own = std::exchange(state.directory, start.directory);
   state.directory.Merge(Without(std::move(own), overruled));
   state.owned = state.directory.slots.SlotsOf(state.id);
@@ -132,8 +133,8 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
   // Ask for new slot epochs (SettleSlots) only if another shard exists to confirm the recovery.
-  // Otherwise data from before the other shards were added would claim their slots, and no shard
-  // could object.
+  // Otherwise a shard that was restored from data older than the other shards would claim their
+  // slots, and no shard could object.
   state.unsettled =
       identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }

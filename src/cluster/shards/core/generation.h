@@ -1,21 +1,21 @@
-// The rules, without I/O, that give a shard its state when a generation begins. A generation is the
-// life of a shard from its bootstrap or a recovery until the next recovery.
+// The rules that give a shard its state when a generation begins. A generation is the life of a
+// shard from its bootstrap or a recovery until the next recovery. This file does no I/O.
 //
 // The bootstrap record (identity::JoinToken) carries the commands that set this state
-// (commands::MakeGenerationCommand). They are applied after the recovered data, which come from a
-// surviving node (the donor) or a restored file. A recovery never changes who owns a slot: the
-// newest known epoch decides, and a lost shard keeps its slots until it is recovered itself.
+// (commands::MakeGenerationCommand). They are applied on top of the recovered data, which comes
+// from a surviving node (the donor) or a restored file. A recovery never changes who owns a slot:
+// the newest known epoch decides, and a lost shard keeps its slots until it is recovered itself.
 //
 // A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
-// once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
-// an epoch above all earlier ones (SettleSlots). Any other shard that still claims one of these
-// slots then sees that it is out of date, and needs recovery itself.
+// after the witness has confirmed a recovered shard, and before that shard serves, the shard gives
+// its slots an epoch above all earlier ones (SettleSlots). If another shard still claims one of
+// these slots, it then sees that it is out of date and needs recovery itself.
 //
-// A recovery keeps the newest version of the users, functions and settings, so that old passwords
-// never come back. `kiwi-ctl recover` reads that version from the intact node with the highest
-// ShardView::users_version (identity::ReadShared), and the bootstrap record's commands install it
-// unless the recovered data have a newer one. Only shard 1 accepts further changes of users, and
-// passes them on.
+// A recovery keeps the newest version of the ACL users, functions and settings, so that old
+// passwords never come back. `kiwi-ctl recover` reads that version from the intact node with the
+// highest ShardView::users_version (identity::ReadShared), and the bootstrap record's commands
+// install it unless the recovered data has a newer one. Only shard 1 accepts further ACL user
+// changes, and it passes them on to the other shards.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@
 
 namespace kiwi::shards {
 
-// Users, functions and settings, encoded. Version 0 means none.
+// An encoded copy of the ACL users, functions and settings. Version 0 means that there is no copy.
 struct SharedCopy {
   uint64_t version = 0;
   std::string state;
@@ -41,17 +41,17 @@ struct SharedCopy {
 struct GenerationStart {
   ShardId id = kNoShard;
   Directory directory;             // Determines which slots the shard owns.
-  std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
-  SharedCopy users;                // Not encoded: a separate command installs the users.
+  std::vector<Migration> dropped;  // Outgoing migrations whose target has deleted the copied keys.
+  SharedCopy users;  // Not serialized, because a separate command installs the ACL users.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
   static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
 };
 
-// Returns the 40 hexadecimal digits by which Redis clients know `node` or, with kNoNode, the shard
-// itself. `group` is the shard's membership.
+// Returns the 40-digit hexadecimal id that Redis clients see for `node`, or for the shard itself if
+// `node` is kNoNode. `group` is the shard's membership.
 std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::kNoNode);
-// Builds the directory entry of the shard with this membership. Leaves users_version at 0.
+// Builds a shard's directory entry from its membership. Leaves users_version at 0.
 ShardInfo DescribeShard(const raft::Membership& group);
 
 // Merges the directories of all `states`, keeping the highest version, generations and slot epochs.

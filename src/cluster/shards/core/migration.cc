@@ -28,8 +28,8 @@ uint64_t HighestNumber(const std::vector<Migration>& list, ShardId source) {
   return highest;
 }
 
-// Drops old, ended migrations from `list`. Keeps the newest of each source, because its number is
-// needed to recognise delayed steps.
+// Drops old, ended migrations from `list`. Keeps the newest migration from each source, because its
+// number is needed to recognise delayed steps.
 void Trim(std::vector<Migration>& list) {
   for (size_t i = list.size() - std::min(list.size(), kEndedKept); i-- > 0;) {
     if (list[i].ended() && list[i].number < HighestNumber(list, list[i].source))
@@ -200,7 +200,7 @@ void Drop(ShardState& state, Migration& migration, const std::string& error, con
   Enter(migration, Phase::kFailed, moment);
 }
 
-// Applies a step of a migration of which the target has no record.
+// Applies a step for a migration that the target has no record of.
 Status ApplyToUnknownImport(ShardState& state, const Step& step, const Moment& moment) {
   const bool is_new = step.migration.number > HighestNumber(state.imports, step.migration.source);
   if (step.kind == StepKind::kBegin && is_new) return Begin(state, step.migration, moment);
@@ -222,8 +222,8 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   switch (step.kind) {
     case StepKind::kBegin:
       if (migration->phase == Phase::kFailed) return Refuse(migration->error);
-      // A new migration has no chunks yet. If this one has, a rolled-back source has reused its
-      // number.
+      // A new migration has no chunks yet. If this one has some, the source was rolled back and has
+      // reused the migration number.
       if (migration->chunks != 0)
         return Refuse("the target knows another migration by this number");
       return {};
@@ -266,8 +266,8 @@ Status DispatchStep(ShardState& state, const Step& step, const Moment& moment) {
                                       : ApplyToImport(state, step, moment);
 }
 
-// Returns true if the shard runs at most one import, does not import slots that it owns, and purges
-// neither slots that it owns nor those that it is ready to take over.
+// Returns true if the shard runs at most one import, does not import slots that it already owns,
+// and does not purge slots that it owns or is ready to take over.
 bool SlotInvariantsHold(const ShardState& state) {
   if (!state.garbage.empty() && state.garbage.Overlaps(state.owned)) return false;
   const Migration* const current = CurrentImport(state);
@@ -290,7 +290,8 @@ void InferOutcome(const SlotMap& slots, Migration& migration) {
 }
 
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment) {
-  // The state may come from a file, so assert only that the step preserves the invariants.
+  // The state may have been loaded from a file and already violate the invariants, so assert only
+  // that this step does not break them.
   const bool held_before = SlotInvariantsHold(state);
   KIWI_RETURN_IF_ERROR(DispatchStep(state, step, moment));
   KIWI_DCHECK(!held_before || SlotInvariantsHold(state), "a step has broken the slot invariants");
@@ -332,8 +333,8 @@ std::optional<ExportDriver::Action> ExportDriver::Next(const Migration& migratio
 ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) const {
   constexpr std::pair<Verb, StepKind> kPlan[] = {
       {Verb::kLog, StepKind::kStart},
-      // Sync kStart before copying: if a power cut undid it, a second copy would mix with the first
-      // one's chunks.
+      // Sync kStart before copying. If a power failure undid kStart, the copy would start again,
+      // and its chunks would mix with those of the first attempt.
       {Verb::kSync, StepKind::kStart},
       {Verb::kSend, StepKind::kBegin},
       {Verb::kCopy, StepKind::kChunk},

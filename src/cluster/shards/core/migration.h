@@ -41,16 +41,17 @@ enum class StepKind : uint8_t {
   kFreeze = 3,
   kCommit = 4,
   kAbort = 5,
-  kFinish = 6,   // The target has learned the outcome.
-  kCancel = 7,   // Aborts all undecided migrations.
-  kInquire = 8,  // A ready target asks for the outcome, in case a side has lost log entries.
+  kFinish = 6,  // The target has learned the outcome.
+  kCancel = 7,  // Aborts all undecided migrations.
+  // A target in kReady asks for the outcome, in case either shard has lost log entries.
+  kInquire = 8,
   // These steps go into the target's log.
   kBegin = 16,
   kChunk = 17,
   kReady = 18,
   kActivate = 19,
   kDrop = 20,
-  kGiveUp = 21,  // The target abandons a copy by itself.
+  kGiveUp = 21,  // The target abandons the import on its own initiative.
   // This step goes into the log of the source's witness.
   kWitness = 32,
 };
@@ -63,8 +64,7 @@ struct Step {
   // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has
   // refused.
   Migration migration;
-  // For kChunk and kReady: the number of chunks that the target had acknowledged when the step was
-  // sent.
+  // For kChunk and kReady: how many chunks the target had acknowledged when this step was sent.
   uint64_t acknowledged = 0;
 
   static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
@@ -74,7 +74,7 @@ struct Step {
 struct Moment {
   uint64_t index = 0;
   int64_t unix_ms = 0;
-  uint64_t last_flush = 0;  // index at which all keys were last deleted
+  uint64_t last_flush = 0;  // The log index of the most recent flush of all keys.
 };
 
 // Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will.
@@ -83,20 +83,20 @@ struct Moment {
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
-// Reconstructs the outcome of an export after the source has lost it: kCommitted if `slots` shows
-// the target as the owner of the migrated slots, and otherwise kAborting.
+// Reconstructs an export's outcome after the source has lost it. Sets the phase to kCommitted if
+// `slots` shows the target as the owner of the migrated slots, and to kAborting otherwise.
 void InferOutcome(const SlotMap& slots, Migration& migration);
 
-// Returns the record in `list` of the same migration as `wanted`, or null.
+// Returns the record in `list` that describes the same migration as `wanted`, or null.
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted);
-// Returns the export that the source works on or starts next, or null.
+// Returns the export that is in progress or, failing that, the next one to start, or null.
 const Migration* CurrentExport(const ShardState& state);
-// Returns the import that has not ended, or null.
+// Returns the import that is in progress, or null.
 const Migration* CurrentImport(const ShardState& state);
 
-// Tells the source's leader what to do next for one migration. The driver lives in that leader's
-// memory. It aborts an undecided migration that an earlier leader has started, because only that
-// leader knew which keys had changed during the copy.
+// Tells the source's leader what to do next for one migration. The driver exists only in that
+// leader's memory. If an earlier leader started the migration and left it undecided, the driver
+// aborts it, because only the earlier leader knew which keys had changed during the copy.
 class ExportDriver {
  public:
   enum class Verb : uint8_t {
@@ -104,15 +104,16 @@ class ExportDriver {
     kSend,      // Have the target or the witness apply the step and sync it.
     kCopy,      // Send all keys, and then the changed ones until few are left.
     kCopyRest,  // Send the keys that have changed since kCopy ended.
-    kSync,      // Wait until a majority of the source has synced all that this node has applied.
+    // Wait until a majority of the source shard has synced every entry that this node has applied.
+    kSync,
   };
   struct Action {
     Verb verb = Verb::kSync;
     Step step = {};
   };
 
-  // Returns the next action, or nullopt once the migration has ended. `migration` is its record as
-  // this node has applied it.
+  // Returns the next action, or nullopt once the migration has ended. `migration` is the
+  // migration's record in this node's applied state.
   std::optional<Action> Next(const Migration& migration) const;
   // Records the result of the last action. kInvalidArgument means a refusal; after other errors the
   // action may have taken effect. `chunks` is the number of chunks that the target has acknowledged
@@ -123,7 +124,7 @@ class ExportDriver {
   Action NextUndecided(const Migration& migration) const;
   Action NextDecided(const Migration& migration) const;
 
-  size_t done_ = 0;  // successful actions, from kStart to kCommit
+  size_t done_ = 0;  // The number of actions that have succeeded, from kStart through kCommit.
   uint64_t chunks_ = 0;
   std::string error_;
   bool synced_ = false;

@@ -1,5 +1,5 @@
-// Deliberate bugs in the migration of slots, which its simulator must find (tests/shard_sim). They
-// exist only in that program; elsewhere KIWI_SHARD_MUTANT(x) is the constant false.
+// Deliberate bugs in slot migration, which the simulator (tests/shard_sim) must detect. They exist
+// only in the simulator; elsewhere KIWI_SHARD_MUTANT(x) is the constant false.
 #pragma once
 
 // X(name, description of the bug)

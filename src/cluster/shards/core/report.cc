@@ -47,8 +47,8 @@ uint64_t TableDigest(std::vector<ShardSummary> table) {
 
 namespace {
 
-// A node fetches the key and byte counts of all shards once per period. The period is this long for
-// each shard in the directory, so that a node's traffic does not grow with the cluster.
+// How often a node fetches the key and byte counts of all shards: the period is this value times
+// the number of shards, so that a node's traffic does not grow with the cluster.
 constexpr int64_t kSizesPeriodMsPerShard = 100;
 
 ShardSummary SummaryOf(const Report& leader) {
@@ -134,8 +134,8 @@ void ReportExchange::OnReply(ShardId from, std::optional<ReportReply> reply, int
   if (!reply) return;
   link.digest = reply->directory_digest;
   if (reply->directory && own_.leads()) directories_[from] = *std::move(reply->directory);
-  // A leader takes tables only from shards with lower numbers. Otherwise two leaders could keep
-  // telling each other that a dead leader is alive.
+  // A leader accepts leader tables only from lower-numbered shards. Otherwise two leaders could
+  // keep telling each other that a third, dead leader is alive.
   if (own_.leads() && from >= own_.shard) return;
   if (reply->table.empty()) table_.Confirm(now_ms);
   for (const ShardSummary& summary : reply->table) {
@@ -180,7 +180,8 @@ void ReportExchange::Learn(Report report, int64_t now_ms) {
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
   if (report.directory) {
     directories_[sender] = *std::exchange(report.directory, std::nullopt);
-    // Delay the next report until the change is logged, or it would carry the old directory back.
+    // Postpone the next report to this sender, to leave time to log its directory. A report sent
+    // now would carry this node's old directory back.
     links_[sender].sent_ms = now_ms;
   }
   if (sender == kNoShard) return;

@@ -1,16 +1,16 @@
-// Reports between shards, and the rules for exchanging them, without I/O.
+// The reports that shards exchange, and the rules for exchanging them. This file does no I/O.
 //
 // Each node sends a report to one leader, called the hub, once a second and immediately after a
-// change. The reply holds the hub's table of leaders. Reports keep the directory up to date, tell
-// who leads each shard, and supply the balancer with measurements.
+// change. The reply holds the hub's table of shard leaders. Reports keep the directory up to date,
+// tell who leads each shard, and supply the balancer with measurements.
 //
-// The hub is normally the first shard's leader. While that leader is unreachable, the leader of the
-// lowest reachable shard takes its place, so nodes keep learning of new leaders and moved slots
-// without additional traffic.
+// The hub is normally the leader of shard 1. While that leader is unreachable, the leader of the
+// lowest-numbered reachable shard takes its place, so nodes keep learning of new leaders and moved
+// slots without additional traffic.
 //
-// Two leaders exchange their directories only while the digests differ. The first shard's leader
-// also pushes its directory without being asked, so the other shards learn of it even if the first
-// shard's nodes have new addresses.
+// Two leaders exchange their directories only while the directory digests differ. The leader of
+// shard 1 also pushes its directory without being asked, so the other shards receive the directory
+// even if shard 1's nodes have new addresses.
 #pragma once
 
 #include <cstdint>
@@ -50,7 +50,7 @@ struct Vitals {
   std::string host;           // identifies the machine
   std::string zone;           // may be empty
   std::string fault;          // why the node accepts no writes, or empty
-  uint64_t sync_us = 0;       // mean of the log's recent syncs, or 0 without any
+  uint64_t sync_us = 0;       // Mean duration of recent log syncs, or 0 if there were none.
   uint64_t load_percent = 0;  // the machine's load average per core
   Space memory;
   Space disk;
@@ -71,19 +71,20 @@ struct Vitals {
 
 struct Report {
   ShardId shard = kNoShard;
-  bool serves = false;  // The node has checked in. Otherwise its report is ignored.
+  bool serves = false;  // True once the node has checked in. Until then its reports are ignored.
   uint64_t node = 0;
   uint64_t term = 0;
   uint64_t leader = 0;  // 0 if the node knows no leader of this term
-  // Hash of the directory. The version alone would miss changes of slots.
+  // Hash of the directory. Comparing versions alone would miss changes to the slot map.
   uint64_t directory_digest = 0;
-  // TableDigest of the sender's table of leaders. The reply omits the table if it is the same.
+  // TableDigest of the sender's leader table. The reply omits the table if the receiver's has the
+  // same digest.
   uint64_t table_digest = 0;
-  std::vector<uint64_t> failed;  // members of the shard that look failed to the node
+  std::vector<uint64_t> failed;  // The members of its shard that the sender considers failed.
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
-  // A leader sends its directory, with its slot map, while the receiver has a different one.
+  // Included only by a leader, and only while the receiver's directory or slot map differs.
   std::optional<Directory> directory;
   Vitals vitals;
 
@@ -94,7 +95,7 @@ struct Report {
   }
 };
 
-// A summary of the last report of a shard's leader.
+// A summary of the latest report from a shard's leader.
 struct ShardSummary {
   ShardId id = kNoShard;
   uint64_t term = 0;
@@ -118,7 +119,7 @@ struct ReportReply {
   static auto Fields(auto& r) { return std::tie(r.directory_digest, r.directory, r.table); }
 };
 
-// A node's last report, as the first shard's leader keeps it in memory.
+// A node's latest report, as kept in memory by the leader of shard 1.
 struct ReceivedReport {
   Report report;
   int64_t age_ms = 0;
@@ -131,16 +132,16 @@ inline constexpr int64_t kLeaderSilenceMs = 4000;
 // monotonic.
 class SummaryTable {
  public:
-  // Stores a summary, unless the shard has a leader of a later term. Once that leader is silent, a
-  // summary of an earlier term is accepted, because a shard that was restored from a backup
-  // restarts with a lower term.
+  // Stores a summary, unless a leader with a later term is already known for the shard. Once that
+  // leader has gone silent, an earlier term is accepted too, because a shard restarts with a lower
+  // term after being restored from a backup.
   void Note(const ShardSummary& summary, int64_t now_ms);
-  // Renews the last-heard time of all leaders that count as alive.
+  // Sets the last-heard time to `now_ms` for every leader that still counts as alive.
   void Confirm(int64_t now_ms);
 
-  // For an unknown shard, the summary has no leader.
+  // Returns the shard's summary. If the shard is unknown, the summary names no leader.
   ShardSummary Of(ShardId id, int64_t now_ms) const;
-  // Returns a summary for each shard of the directory, in its order.
+  // Returns a summary for each shard, in directory order.
   std::vector<ShardSummary> List(const Directory& directory, int64_t now_ms) const;
 
  private:
@@ -159,8 +160,8 @@ uint64_t TableDigest(std::vector<ShardSummary> table);
 
 inline constexpr int64_t kReportPeriodMs = 1000;
 
-// Decides which reports a node sends, and what it learns from those of others. Not thread-safe.
-// Times are monotonic.
+// Decides which reports a node sends, and what it learns from other nodes' reports. Not
+// thread-safe. Times are monotonic.
 class ReportExchange {
  public:
   struct Outgoing {
@@ -169,7 +170,7 @@ class ReportExchange {
   };
 
   // Sets this node's own report and directory. On a leader, a majority must have synced
-  // `directory`. Call it before the other methods, after each change, and at least once per
+  // `directory`. Call SetOwn before any other method, after each change, and at least once per
   // kReportPeriodMs.
   void SetOwn(Report own, const Directory& directory, int64_t now_ms);
 
@@ -192,17 +193,18 @@ class ReportExchange {
 
   const Directory& directory() const { return directory_; }
   const SummaryTable& table() const { return table_; }
-  // Returns the last report of each listed node that has reported to this leader in its term.
+  // Returns the latest report from each node in the directory. Omits nodes that have not reported
+  // to this leader during its current term.
   std::vector<ReceivedReport> Reports(int64_t now_ms) const;
 
  private:
   // The state of the exchange with another shard's leader.
   struct Link {
-    bool due = true;      // A change must be reported without waiting for the period.
+    bool due = true;      // True if the next report must be sent at once, ahead of the period.
     bool busy = false;    // A report is in flight.
     bool answers = true;  // The last report got a reply.
     int64_t sent_ms = 0;
-    uint64_t digest = 0;  // of the other leader's directory
+    uint64_t digest = 0;  // The digest of the other leader's directory.
   };
   struct Kept {
     Report report;
@@ -220,7 +222,7 @@ class ReportExchange {
   SummaryTable table_;
   std::map<ShardId, Link> links_;
   std::map<std::pair<ShardId, uint64_t>, Kept> reports_;
-  // The latest directory from each shard, until TakeChanges.
+  // The latest directory received from each shard. TakeChanges empties the map.
   std::map<ShardId, Directory> directories_;
 };
 

@@ -47,7 +47,7 @@ class SlotSet {
   void ForEach(FunctionRef<void(uint16_t slot)> visit) const;
   std::string ToString() const;  // For example, "0-99 200-200".
 
-  // Adds a valid range, which must not begin before the set's last range does.
+  // Appends a range, which must be valid and must not start before the set's last range starts.
   void Append(SlotRange range);
 
   SlotSet operator|(const SlotSet& other) const;
@@ -64,9 +64,9 @@ class SlotSet {
   std::vector<SlotRange> ranges_;
 };
 
-// Maps each slot to an owner and an epoch. Only a slot's owner raises its epoch, which it does when
-// it hands the slot over and after a recovery. So of two maps, the one with the higher epoch always
-// names the newer owner.
+// Maps each slot to an owner and an epoch. Only a slot's owner raises the slot's epoch, which it
+// does when it hands the slot over and after a recovery. So if two maps disagree about a slot, the
+// one with the higher epoch names the newer owner.
 class SlotMap {
  public:
   struct Run {
@@ -78,8 +78,8 @@ class SlotMap {
     bool operator==(const Run&) const = default;
   };
 
-  // Returns ascending runs that cover all slots, or none if nothing was assigned yet. Neighbours
-  // differ in their owner or their epoch.
+  // Returns runs that cover all slots in ascending order, or no runs if nothing has been assigned
+  // yet. Adjacent runs differ in owner or epoch.
   const std::vector<Run>& runs() const { return runs_; }
   const Run& At(uint16_t slot) const;
   SlotSet SlotsOf(ShardId owner) const;

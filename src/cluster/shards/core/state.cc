@@ -47,10 +47,10 @@ SlotSet ShardState::Frozen() const { return SlotsInPhase(exports, Phase::kFrozen
 
 SlotSet ShardState::Arriving() const { return SlotsInPhase(imports, Phase::kReady); }
 
-// Only a slot's owner raises its epoch, and only after the next owner has synced kReady. So this
-// shard has lost log entries if `map` has a newer epoch for a slot that the shard owns, or assigns
-// the shard a slot whose import is not in kReady. Equal epochs with different owners arise if a
-// source was rolled back together with its witness; shard 1 then wins.
+// Only a slot's owner raises the slot's epoch, and only after the next owner has synced kReady. So
+// this shard has lost log entries if `map` has a newer epoch for a slot that the shard owns, or if
+// `map` gives the shard a new slot whose import is not in kReady. The same epoch can name different
+// owners if a source was rolled back together with its witness; in that case shard 1's map wins.
 bool ShardState::HasForgotten(const SlotMap& map) const {
   const SlotSet arriving = Arriving();
   for (int first = 0, last = 0; first < kSlotCount; first = last + 1) {

@@ -16,9 +16,9 @@
 
 namespace kiwi::shards {
 
-// Returns the successor of `last`: a migration number, a slot epoch, or a version of the directory
-// or the users. Each recovery starts a new range, so the result also exceeds numbers that were used
-// before and then lost.
+// Returns the number that follows `last`, which is a migration number, a slot epoch, a directory
+// version or an ACL users version. Each recovery starts a new range of numbers, so the result also
+// exceeds any number that was issued before the recovery and then lost.
 inline uint64_t NextNumber(uint64_t last, uint64_t generation) {
   const uint64_t recoveries = std::max<uint64_t>(identity::GenerationNumber(generation), 1) - 1;
   return std::max(last, recoveries * 1'000'000'000) + 1;
@@ -65,7 +65,8 @@ struct ShardInfo {
 // A spare is an uninitialized node that may take the place of a member.
 struct Spare {
   Address address;
-  // The shard and node that the spare is reserved to replace. Both are 0 while it is free.
+  // The shard and id of the member that this spare is reserved to replace. Both are 0 while the
+  // spare is free.
   ShardId shard = kNoShard;
   uint64_t replaces = 0;
 
@@ -85,8 +86,8 @@ struct Directory {
 
   // Adds or replaces the entry of a shard, but keeps its `draining` flag.
   void Put(ShardInfo shard);
-  // Keeps the directory with the higher version, but takes the newest slot epochs and shard
-  // generations from both.
+  // Merges `other` into this directory. The higher version wins, except that slot epochs and shard
+  // generations are taken from whichever side has the newer ones.
   void Merge(Directory other);
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
@@ -119,8 +120,8 @@ struct Migration {
   Phase phase = Phase::kQueued;
   uint64_t epoch = 0;           // the slots' epoch after the commit
   uint64_t chunks = 0;          // Number of chunks that the target has applied.
-  uint64_t begun_index = 0;     // index in this shard's log that created the record
-  int64_t created_unix_ms = 0;  // Both times are by this shard's clock.
+  uint64_t begun_index = 0;     // Index of the entry in this shard's log that created this record.
+  int64_t created_unix_ms = 0;  // This time and the next are measured by this shard's clock.
   int64_t updated_unix_ms = 0;
   std::string error;       // why the migration was aborted
   bool cancelled = false;  // aborted by an operator
@@ -142,7 +143,8 @@ struct ShardState {
   // ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
-  bool unsettled = false;  // The owned slots still have their epochs from before a recovery.
+  // True after a recovery, until SettleSlots has given the owned slots a new epoch.
+  bool unsettled = false;
 
   bool sharded() const { return id != kNoShard; }
   // Returns the shard's generation, or 0 if it is not listed.
@@ -150,15 +152,16 @@ struct ShardState {
     const ShardInfo* const own = directory.Find(id);
     return own != nullptr ? own->generation : 0;
   }
-  // Returns true if a migration from or to this shard has not ended.
+  // Returns true if a migration from or to this shard is still unfinished.
   bool migrating() const;
   SlotSet Frozen() const;    // Owned slots whose export is in kFrozen.
   SlotSet Arriving() const;  // Slots whose import is in kReady.
 
-  // Returns true if `map` shows a migration from or to this shard that the shard has forgotten.
+  // Returns true if `map` reveals that this shard has lost a migration in which it was the source
+  // or the target.
   bool HasForgotten(const SlotMap& map) const;
 
-  // `id` must stay first, because commands/shared_state.cc decodes it alone.
+  // `id` must stay first, because commands/shared_state.cc decodes only that field.
   static auto Fields(auto& s) {
     return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.unsettled);
   }

@@ -25,14 +25,15 @@ constexpr int64_t kCheckInPeriodMs = 1000;
 // on shard 1 stays constant.
 constexpr int64_t kCheckInPeriodMsPerShard = 100;
 constexpr int64_t kCheckInTimeoutMs = 10'000;
-// After its start, a node waits this long for a call from another shard before it assumes that
-// there is none.
+// After startup, a node waits this long for a call from another shard before it assumes that no
+// other shard exists.
 constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
 
 // The reply to Method::kCheckIn.
 struct Testimony {
   Condition verdict;
-  SharedCopy users;  // from shard 1, for a confirmed shard that lacks them
+  // Set only by shard 1, when the confirmed shard's ACL users, functions or settings are outdated.
+  SharedCopy users;
 
   static auto Fields(auto& t) { return std::tie(t.verdict, t.users); }
 };
@@ -72,8 +73,9 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// A node serves at once if it is uninitialized, or if its whole log is applied and lists no other
-// shard. Only a sole voter has applied its whole log at this point.
+// A node serves at once if it is uninitialized, or if it has applied its whole log and the
+// resulting directory lists no other shard. At this point in startup, only a shard's sole voter can
+// have applied its whole log.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -131,9 +133,10 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Returns true shortly after the node's start, while a call may still reveal that other shards
-// exist. This node's disk may have been rolled back to a time before the second shard was added,
-// and would then list no other shard. A cluster in its first term cannot have been rolled back.
+// Returns true for a short time after startup, during which an incoming call may still reveal that
+// other shards exist. The local directory cannot be trusted on this point, because the disk may
+// have been rolled back to before the second shard was added. A cluster in its first term cannot
+// have been rolled back, so it does not wait.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -192,8 +195,9 @@ Status CheckInService::CheckIn() {
           fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
                       witness, status.message()),
           identity::Advice::kRecover});
-  // While the witness is silent, ask one other shard per attempt, because any shard may object.
-  // Asking this shard itself makes it look for copies of itself.
+  // While the witness does not answer, ask one other shard per attempt, because any shard can
+  // detect that this one is outdated. When the turn comes to this shard itself, the call searches
+  // for other running copies of it.
   const std::vector<ShardInfo>& shards = own.state.directory.shards;
   if (const ShardId other = shards.empty() ? witness : shards[turn_++ % shards.size()].id;
       other != witness)
@@ -212,8 +216,8 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
-  // Log the new slot epochs, but do not serve yet: the witness must first get them in the next
-  // check-in.
+  // A recovered shard has been confirmed. Log its new slot epochs, but do not serve yet: the
+  // witness must first receive those epochs in the next check-in.
   if (testimony.verdict.state == State::kServing && own.state.unsettled)
     return local_.LogIfNew(SettleSlots{}).status();
   if (testimony.users.version > local_.store->users_version())
@@ -232,7 +236,8 @@ void CheckInService::Watch() {
     host_.fence({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
   if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
-    // Leave Raft: as leader, this node would keep its whole shard from serving.
+    // This node is about to be fenced, so leave the Raft group. If it were the leader, the whole
+    // shard could not serve.
     local_.node->driver().Retire();
     return Settle({State::kFenced, std::string(status.message())});
   }
@@ -240,9 +245,9 @@ void CheckInService::Watch() {
 }
 
 // Asks the other members whether this shard may serve. A follower adopts its leader's condition. A
-// waiting leader starts to serve if a follower that has accepted its log is already serving. A
-// leader without cluster-enabled refuses the call; the follower then serves if its applied log
-// shows that there are no other shards.
+// waiting leader starts to serve once it finds a serving follower that has accepted the leader's
+// log. If the leader runs without cluster-enabled, it refuses the call; the follower then serves if
+// its own applied log shows that there are no other shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -282,8 +287,9 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // If both verdicts are equally severe, use that of JudgeCopies. A copy of a shard may also lack
-  // writes, and Judge would then advise a recovery, which would fence the original shard.
+  // If both verdicts are equally severe, prefer the one from JudgeCopies. A copy of a shard may
+  // also lack writes, in which case Judge advises a recovery, and recovering the copy would fence
+  // the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));
@@ -292,8 +298,8 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
     return Encode(testimony);
 
   KIWI_ASSIGN_OR_RETURN(const bool logged, local_.LogIfNew(UpdateShard{subject.shard}));
-  // Merge the subject's slot map: a recovery may have given it slots whose migration this witness
-  // has missed.
+  // Merge the subject's slot map: a recovery may have given the subject slots through a migration
+  // that this witness never saw.
   KIWI_ASSIGN_OR_RETURN(const bool merged,
                         local_.LogIfNew(MergeDirectory{{.slots = subject.state.directory.slots}}));
   const bool lacks_users = subject.shard.users_version < own.shard.users_version;

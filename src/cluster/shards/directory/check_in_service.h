@@ -21,18 +21,18 @@ class CheckInService {
   struct Host {
     // Fences this node's disk permanently, so that it no longer serves. May block.
     std::function<void(const identity::Fence&)> fence;
-    // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not
+    // Called whenever the check-in result changes, possibly with all stripe locks held. Must not
     // block.
     std::function<void(const identity::Condition&)> on_condition;
-    // Called repeatedly on a thread of the service while the cluster has a directory.
+    // Called repeatedly on one of the service's threads, as long as the cluster has a directory.
     std::function<void()> on_sharded;
   };
 
   // Create the service before the node starts.
   CheckInService(const LocalShard& local, Host host);
 
-  // Call before clients are served. Returns kConfig if raft.bootstrap is on although there are
-  // other shards.
+  // Call before serving clients. Returns kConfig if raft.bootstrap is on in a cluster with several
+  // shards.
   Status Start(bool bootstrap);
   void Stop();
 
@@ -50,18 +50,18 @@ class CheckInService {
   bool HasWitness() const;
   bool MayHaveForgottenShards() const;
   ShardInfo OwnEntry() const;
-  // Returns this leader's Standing, after it has applied everything committed.
+  // Waits until this leader has applied all committed entries, and then returns its Standing.
   Result<Standing> Present();
-  // Checks in with the shard `other`, and applies its verdict. Any shard may find this one
-  // outdated, but only the witness shard (WitnessOf) can let it serve.
+  // Checks in with the shard `other`, and applies its verdict. Any shard can declare this one
+  // outdated, but only the witness shard (WitnessOf) can allow it to serve.
   Status Ask(const Standing& own, ShardId other, int64_t timeout_ms);
 
-  // These methods run on the thread presenter_.
+  // These methods run on the presenter_ thread.
   void CheckInIfDue();
   Status CheckIn();
 
-  // These methods run on the thread witness_. That thread never waits for another shard's
-  // presenter_, because the two could deadlock.
+  // These methods run on the witness_ thread. That thread never waits for another shard's
+  // presenter_ thread, because the two could deadlock.
   void Watch();
   void AskGroup();
   Result<std::string> Testify(const std::string& request);

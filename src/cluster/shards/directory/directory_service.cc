@@ -102,7 +102,8 @@ void Reporter::Tick() {
 void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   const raft::NodeStatus status = local_.node->GetStatus();
   if (status.leader == status.id) {
-    // Other shards act on a leader's directory, so it must survive a power failure.
+    // Other shards act on the directory that a leader reports, so report it only once a majority
+    // has synced it and a power failure can no longer undo it.
     if ((synced_ != nullptr && synced_->directory == state->directory) ||
         local_.waiter->AwaitSynced(kReportTimeoutMs).ok()) {
       synced_ = state;
@@ -132,8 +133,8 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   exchange_.SetOwn(std::move(own), state->directory, refreshed_ms_);
 }
 
-// Counts this node's keys. Reuses the last count of a locked stripe, so that a long command does
-// not delay reports.
+// Counts this node's keys. If a stripe is locked, reuses its previous count, so that a long command
+// does not delay reports.
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::Of(stripe),
@@ -208,7 +209,7 @@ struct AdminRequest {
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Returns an error unless both clients and shard 1 can reach all nodes in the membership `group`.
+// Returns an error unless every node in `group` is reachable both by clients and by shard 1.
 // `first` is the membership of shard 1.
 Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
   const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
@@ -226,8 +227,8 @@ Status CheckReachable(const raft::Membership& group, const raft::Membership& fir
   return {};
 }
 
-// Returns the shard that an earlier request has bootstrapped on these nodes, or nullopt if none of
-// them belongs to one.
+// Returns the shard that an earlier request has already bootstrapped on these nodes, or nullopt if
+// none of the nodes belongs to a shard.
 Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
                                              const raft::Membership& first,
                                              const Directory& directory) {
@@ -301,8 +302,9 @@ Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   return DecodeMessage<ShardId>(reply);
 }
 
-// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in: each
-// change raises the directory's version, which could hide that the shard's disks are an older copy.
+// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in,
+// because each change raises the directory version, which could hide that shard 1 is running from
+// outdated disks.
 void DirectoryService::LogReportedChanges() {
   for (const DirectoryChange& change : reporter_.TakeChanges()) {
     if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
@@ -352,15 +354,16 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
     if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
     const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
     if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
-    // Let the caller retry. The initial members of a new cluster all restart once, and a majority
-    // serves before the last of them is back.
+    // Return kBusy so that the caller retries, since the member may only be restarting. All initial
+    // members of a new cluster restart once, and the cluster starts serving before the last of them
+    // is back.
     return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
   }
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
 }
 
-// Lists the spare under the address that it announces itself, because the shard's members and the
-// planner will identify it by that address.
+// Lists the spare under the address that the spare itself announces, because the shard's members
+// and the planner will identify it by that address.
 Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
   const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
   const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;
@@ -417,8 +420,8 @@ Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor&
   const ForgetShard forget = {.shard = id, .directory = state.directory};
   const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
-  // Log a no-op on behalf of the user, so that the user's permissions are checked before other
-  // shards act.
+  // Log a no-op on behalf of the client's ACL user, so that its permissions are checked before
+  // other shards act.
   KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
   if (forget.directory.Find(id) == nullptr) return id;
 

@@ -38,14 +38,15 @@ class Reporter {
   Status Start();
   void Stop() { thread_.Stop(); }
 
-  // Returns a summary for each shard of the directory, in its order.
+  // Returns a summary for each shard, in directory order.
   std::vector<ShardSummary> Summaries(const Directory& directory) const KIWI_EXCLUDES(mu_);
-  // Returns the last report of each listed node, this one included, that has reported in this
-  // leader's term. A new leader of shard 1 has all reports after a few seconds. On a follower the
-  // list is empty.
+  // Returns the latest report from each node in the directory, including this one. Omits nodes that
+  // have not reported during this leader's term; a new leader of shard 1 has all reports after a
+  // few seconds. On a follower the list is empty.
   std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
-  // Returns the time since the leader of shard 1 last answered a report or, if it never has, since
-  // this node's first report. Nearly 0 on that leader itself.
+  // Returns the time since the leader of shard 1 last answered a report. If it has never answered,
+  // returns the time since this node's first report. The result is nearly 0 on the leader of shard
+  // 1 itself.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
 
@@ -66,7 +67,8 @@ class Reporter {
 
   // Reporter's thread only.
   std::shared_ptr<const ShardState> reported_;  // The state last passed to exchange_.
-  std::shared_ptr<const ShardState> synced_;    // last state whose directory a majority has synced
+  // The latest state whose directory is known to be synced on a majority.
+  std::shared_ptr<const ShardState> synced_;
   uint64_t reported_leader_ = 0;
   bool reported_serves_ = false;
   int64_t refreshed_ms_ = 0;
@@ -94,8 +96,8 @@ struct AddShard {
   static auto Fields(auto& o) { return std::tie(o.addresses); }
 };
 
-// Removes a shard that has no slots. The shard itself must confirm that it has none. With `force`,
-// all other shards must confirm it instead.
+// Removes a shard that has no slots. Normally the shard itself must confirm that it has no slots.
+// With `force`, all other shards must confirm this instead.
 struct RemoveShard {
   ShardId shard = kNoShard;
   bool force = false;
@@ -118,20 +120,21 @@ class DirectoryService {
   Status Start();
   void Stop();
 
-  // The balancer adds vitals to the reports, and reads the reports, through this object.
+  // The balancer uses the reporter to add vitals to outgoing reports and to read incoming ones.
   Reporter& reporter() { return reporter_; }
 
   // Returns this node's view of all shards. Never waits.
   KnownShards Describe();
-  // Sends `order` to the leader of shard 1 on behalf of this thread's client, and waits for the
-  // result. A net loop must not call it. Returns the new shard's number for AddShard. After kBusy,
-  // the order may have taken effect and should be repeated; other errors are final.
+  // Sends `order` to the leader of shard 1 on behalf of the client that this thread is serving, and
+  // waits for the result. Must not be called on a net loop. For AddShard, returns the new shard's
+  // id. After kBusy, the order may have taken effect and should be repeated; other errors are
+  // final.
   Result<ShardId> Order(const ShardOrder& order);
 
  private:
   void LogReportedChanges();
 
-  // Handlers for requests of other nodes.
+  // Handlers for requests from other nodes.
   Result<std::string> Forget(const std::string& request);
   Result<std::string> Administer(const std::string& request);
 
@@ -140,15 +143,15 @@ class DirectoryService {
   Result<ShardId> Serve(const RemoveShard& order, const Actor& actor);
   Result<ShardId> Serve(const ListSpare& order, const Actor& actor);
   Result<ShardId> Serve(const DirectoryChange& change, const Actor& actor);
-  // Creates the directory unless it exists. With `grows`, also checks that the members' options
-  // allow a second shard.
+  // Creates the directory unless it exists. If `grows` is true, also checks that the members'
+  // options allow a second shard.
   Status Prepare(bool grows, const Actor& actor);
   Result<raft::Membership> Bootstrap(std::span<const identity::Surveyed> nodes, const Actor& actor);
   Status AskToForget(ShardId asked, const ForgetShard& change);
 
   const LocalShard local_;
   Reporter reporter_;
-  ServiceThread thread_;  // Serialises the changes of the directory.
+  ServiceThread thread_;  // Serialises directory changes.
 };
 
 }  // namespace kiwi::shards

@@ -22,8 +22,8 @@ namespace {
 
 constexpr std::string_view kStepCommand = "_shard-step";
 constexpr std::string_view kPurgeCommand = "_shard-purge";
-// This record stores the shard's clock offset at the time of the first chunk. The import converts
-// all Unix times with that one offset.
+// This record stores the shard's clock offset at the time of the first chunk. The import uses this
+// single offset to convert all Unix times.
 constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
 constexpr std::string_view kFragmentsUpload = "shard:fragments";
 
@@ -31,8 +31,8 @@ constexpr std::string_view kFragmentsUpload = "shard:fragments";
 // that set.
 void PurgeSome(const Context& ctx, shards::ShardState& state) {
   constexpr size_t kKeysMax = 2048;
-  // Treat no key as expired, so that expired keys are visited too. Nothing else removes them from
-  // these slots.
+  // Treat no key as expired, so that the purge also visits expired keys. Nothing else would remove
+  // them from these slots.
   keyspace::AccessContext access = ctx.db.access();
   access.now_ms = BeforeAllExpiry(0).now_ms;
   keyspace::Db db(ctx.keyspace, 0, access);
@@ -53,7 +53,8 @@ void PurgeSome(const Context& ctx, shards::ShardState& state) {
   state.garbage = {};
 }
 
-// Applies the entries of one chunk to the hidden keys of an import. No listener is notified.
+// Applies the entries of one chunk to the keys being imported, which are still hidden from clients.
+// No listener is notified.
 class ChunkApplier {
  public:
   ChunkApplier(const Context& ctx, const shards::Migration& import)
@@ -159,8 +160,8 @@ class ChunkApplier {
 
   const Context& ctx_;
   const shards::SlotSet& slots_;
-  // The context in which keys are stored. No key counts as expired in it, because only the source
-  // decides that.
+  // The access context for storing keys. It treats no key as expired, because only the source
+  // decides when keys expire.
   keyspace::AccessContext access_;
 };
 
@@ -174,8 +175,8 @@ void ApplyMigrationStep(Context& ctx) {
                                 .last_flush = ctx.db.last_flush()};
     const bool stores = IsNextChunk(state, *step);
     KIWI_RETURN_IF_ERROR(ApplyStep(state, *step, moment));
-    // Purge at once: slots without old keys then leave state.garbage, and the first chunk need not
-    // wait.
+    // Purge right away. Slots that hold no old keys then leave state.garbage immediately, so the
+    // first chunk need not wait for a later purge.
     if (step->kind == shards::StepKind::kBegin) PurgeSome(ctx, state);
     if (!stores) return {};
     const Status status = ChunkApplier(ctx, *CurrentImport(state)).ApplyAll(ctx.args[2]);
@@ -235,7 +236,8 @@ bool IsRepeatable(const Command& command) {
 
 uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
   using Options = keyspace::KeyspaceOptions;
-  // The digest covers all settings but these, so that a newly added setting is covered by default.
+  // Settings that are left out of the digest. The list names exclusions so that a newly added
+  // setting is covered by default.
   static constexpr int64_t Options::* kIrrelevant[] = {&Options::databases,
                                                        &Options::maxmemory,
                                                        &Options::maxmemory_policy,

@@ -1,5 +1,5 @@
-// The internal commands that bring the steps of a migration (cluster/shards/core/migration.h) into
-// a shard's log.
+// The internal commands that record migration steps (cluster/shards/core/migration.h) in a shard's
+// log.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,8 @@
 
 namespace kiwi::commands {
 
-// A migration fails if the clocks of its shards differ, or one of them jumps, by more than this.
+// A migration fails if the source's and the target's clocks differ by more than this, or if either
+// clock jumps by more than this.
 inline constexpr int64_t kClockSkewMsMax = 250;
 
 // Returns the command that applies the step. Only a kChunk has `keys`.
@@ -23,7 +24,8 @@ std::vector<std::string> MakeStepCommand(const shards::Step& step, std::string k
 // Returns the command that deletes a bounded number of keys from the slots in ShardState::garbage.
 std::vector<std::string> MakePurgeCommand();
 
-// Returns a context in which no key or field has expired, and which records no access.
+// Returns an access context that treats no key or hash field as expired, and does not record key
+// accesses.
 constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
   return {.now_ms = -1, .unix_offset_ms = unix_offset_ms, .notes_access = false};
 }
@@ -31,7 +33,7 @@ constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
 // An entry of a migration chunk that replaces, extends or deletes one key on the target.
 struct KeyPiece {
   // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. The
-  // caller holds the key's stripe.
+  // caller must hold the key's stripe lock.
   static KeyPiece Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms);
 
   std::string key;
@@ -39,7 +41,9 @@ struct KeyPiece {
   uint64_t expire_unix_ms = 0;  // 0 if the key does not expire.
   uint64_t idle_s = 0;
   uint8_t frequency = 0;
-  bool is_tree = false;    // A sorted set keeps its encoding, because only a tree can store -0.
+  // True for a tree-encoded sorted set. The target keeps that encoding, because only a tree can
+  // store the score -0.
+  bool is_tree = false;
   bool continues = false;  // `value` is appended to the previous piece of the same key.
 
   static auto Fields(auto& p) {
@@ -48,8 +52,8 @@ struct KeyPiece {
   }
 };
 
-// A write that the source has applied. The target runs it with the same timestamp, so that the same
-// keys have expired.
+// A write that the source has applied. The target repeats it with the source's timestamp, so that
+// both shards treat the same keys as expired.
 struct RepeatedWrite {
   std::vector<std::string> args = {};
   std::optional<int64_t> unix_ms = {};  // nullopt stands for BeforeAllExpiry.
@@ -59,8 +63,8 @@ struct RepeatedWrite {
   static auto Fields(auto& w) { return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings); }
 };
 
-// A part of an encoded ChunkEntry that is too large for one chunk, because it has a huge key name
-// or element.
+// One fragment of an encoded ChunkEntry. An entry is split into fragments if a huge key name or
+// element makes it too large for one chunk.
 struct EntryFragment {
   uint64_t entry_bytes = 0;
   uint64_t offset = 0;
@@ -74,7 +78,7 @@ using ChunkEntry = std::variant<KeyPiece, RepeatedWrite, EntryFragment>;
 
 // Returns true if the command may be sent to a migration's target as a RepeatedWrite.
 bool IsRepeatable(const Command& command);
-// Returns a digest of the settings that decide what a RepeatedWrite stores.
+// Returns a digest of the settings that can affect what a RepeatedWrite stores.
 uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options);
 
 }  // namespace kiwi::commands

@@ -21,8 +21,8 @@ void BeginGeneration(Context& ctx) {
     return Status();
   });
   if (start->id != shards::kFirstShard) return;
-  // Raise the version of the users above any from before the recovery, so that a shard that was
-  // lost and comes back adopts these users.
+  // Raise the ACL users version above any version from before the recovery. If a lost shard comes
+  // back later, it then adopts the recovered users.
   keyspace::Records& records = ctx.keyspace.records();
   const uint64_t generation = start->directory.Find(start->id)->generation;
   records.Set(kSharedVersionRecord,
@@ -47,8 +47,8 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& sta
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
-  // Store the record first: new slot states wake waiting commands, which must then see the new
-  // directory.
+  // Store the record before updating the slot states. That update wakes waiting commands, and they
+  // must see the new directory.
   keyspace.records().Set(kShardRecord, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);

@@ -1,4 +1,4 @@
-// Keeps a shard's state (cluster/shards/core/state.h) in a record of the keyspace.
+// Stores a shard's state (cluster/shards/core/state.h) in a keyspace record.
 #pragma once
 
 #include <cstdint>
@@ -19,10 +19,11 @@ namespace kiwi::commands {
 // This internal command applies its argument, an encoded shards::DirectoryChange.
 inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 
-// Returns the stored state, or an empty one in a cluster without shards. The caller holds a stripe.
+// Returns the stored state, or an empty one in a cluster without shards. The caller must hold at
+// least one stripe lock.
 shards::ShardState LoadShardState(const keyspace::Records& records);
-// Stores the state, and the slot states that follow from it, for the entry at `log_index`. The
-// caller holds all stripes exclusively.
+// Stores `state`, and the per-slot states derived from it, as of the entry at `log_index`. The
+// caller must hold every stripe's lock in exclusive mode.
 void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& state,
                      uint64_t log_index);
 
@@ -31,7 +32,7 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& sta
 void ChangeShardState(Context& ctx, FunctionRef<Status(shards::ShardState&)> change);
 
 // Returns the command that gives a bootstrapped or recovered shard its state. Log it after the
-// commands that install the users.
+// commands that install the ACL users.
 std::vector<std::string> MakeGenerationCommand(const shards::GenerationStart& start);
 
 }  // namespace kiwi::commands

@@ -14,25 +14,25 @@
 namespace kiwi::shards {
 namespace {
 
-// Chunks are limited in size, memory and work, because the target holds all stripes while it
-// applies one.
+// Chunks are limited in size, memory growth and work, because the target holds all stripe locks
+// while it applies a chunk.
 constexpr size_t kChunkBytes = 512 << 10;
 constexpr uint64_t kChunkGrowthBytes = 2 << 20;  // reserved by the target in advance
 constexpr int64_t kChunkWorkNs = 5'000'000;
 constexpr int64_t kKeyWorkNs = kChunkWorkNs / 2048;
 
-// The backlog of unsent changes may take this much memory, or half as much as the migrating slots
-// if that is more.
+// The memory limit for the backlog of unsent changes is this value or half the size of the
+// migrating slots, whichever is larger.
 constexpr uint64_t kBacklogBytes = uint64_t{256} << 20;
-// A write is sent as a command only if its key's value exceeds the command's size by more than
-// this.
+// A write is sent as a command only if the key's value is larger than the command by more than this
+// many bytes. Otherwise the value is resent.
 constexpr size_t kResentBytesMax = 1024;
 
 uint64_t BytesOfName(std::string_view key) { return key.size() + 64; }
 
-// Returns true for a sorted set in its packed encoding, whose writes must not be repeated as
-// commands: a target with lower limits may hold it as a tree, which stores the score -0
-// differently.
+// Returns true for a sorted set in the packed encoding. Writes to such a set must not be repeated
+// as commands, because a target with lower encoding limits may hold the set as a tree, which stores
+// the score -0 differently.
 bool IsPackedZset(const keyspace::Object& object) {
   return object.type() == keyspace::Type::kZset && object.encoding() != keyspace::kZsetTree;
 }
@@ -83,8 +83,8 @@ void KeyReader::BeginWrite(const keyspace::Db& db) {
   keys_.clear();
   for (const int position : positions) {
     keys_.push_back(cause.args[static_cast<size_t>(position)]);
-    // Send values instead if the command, which a script may have issued, also names a key that is
-    // not migrating.
+    // If the command also names a key that is not migrating (possible in a script), send values
+    // instead of the command.
     if (!slots_.Contains(KeySlot(keys_.back()))) return;
   }
   std::ranges::sort(keys_);
@@ -128,7 +128,8 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
     for (const std::string_view key : keys_) MakeStale(key);
     return;
   }
-  // For a random write to a set, such as SPOP, send the deterministic effect that it has recorded.
+  // For a nondeterministic set command such as SPOP, send the deterministic effect that the command
+  // has recorded.
   if (commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
           commands::Group::kSet &&
       cause.effects != nullptr && !cause.effects->empty()) {
@@ -203,8 +204,8 @@ void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes,
   Queue({.entry = std::move(write), .growth_bytes = growth_bytes, .work_ns = work_ns}, bytes);
 }
 
-// Queues the item. It counts as at most a quarter of the backlog limit, so that one huge item
-// cannot end the migration.
+// Queues the item. Its size is counted as at most a quarter of the backlog limit, so that one huge
+// item cannot abort the migration.
 void KeyReader::Queue(Item item, uint64_t bytes) {
   item.charged_bytes = std::min(sizeof(Item) + bytes, backlog_bytes_max_ / 4);
   Charge(item.charged_bytes);
@@ -305,7 +306,9 @@ Status KeyReader::SendRound(Send send) {
 
 Status KeyReader::SendQueued(Send send) {
   for (size_t left = SIZE_MAX;; --left) {
-    Item item;  // Outlives the lock, because destroying a held value takes its stripe.
+    // Declared before the lock so that it is destroyed after the lock is released: destroying a
+    // held value takes the value's stripe lock.
+    Item item;
     {
       MutexLock lock(mu_);
       left = std::min(left, queue_.size());
@@ -326,8 +329,8 @@ Status KeyReader::SendItem(Item item, Send send) {
   Status status;
   item.pieces([&](std::string value, size_t memory_bytes) {
     piece->value = std::move(value);
-    // Count a piece as a whole chunk's work, which ends the chunk, because it may have thousands of
-    // elements.
+    // A piece may have thousands of elements, so charge it a whole chunk's work. This also ends the
+    // chunk.
     status = SendEntry(item.entry, memory_bytes, kChunkWorkNs, send);
     piece->continues = true;
     MutexLock lock(mu_);

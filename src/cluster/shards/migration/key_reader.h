@@ -1,4 +1,5 @@
-// Reads the keys of migrating slots, and their later changes, for the target.
+// Reads the keys of migrating slots, and later changes to those keys, so that they can be sent to
+// the target.
 //
 // Everything goes through one queue, which the target applies in order. A key is current if its
 // value and all its changes have been queued, and stale otherwise. At first all keys are stale, and
@@ -6,8 +7,8 @@
 //
 // A write to a large current key is queued as a command, which the target repeats with the source's
 // timestamp. The command's other keys are made current first. Any other change only marks its key
-// stale, and the next round queues the value again. That is correct for every write, and cheap for
-// a small key however often it changes.
+// stale, and the next round queues the value again. Resending the value is correct for every kind
+// of write, and is cheap for a small key however often the key changes.
 #pragma once
 
 #include <cstdint>
@@ -30,29 +31,29 @@ namespace kiwi::shards {
 
 struct Chunk {
   std::string keys;    // Encoded commands::ChunkEntry values.
-  uint64_t count = 0;  // Keys that begin in this chunk.
+  uint64_t count = 0;  // The number of keys that begin in this chunk.
   uint64_t growth_bytes = 0;
   int64_t work_ns = 0;  // Estimated time that the target needs to apply the chunk.
 };
 
-// Returns the error of a migration that cannot catch up with the writes.
+// Returns the error that ends a migration when it cannot keep up with the writes to its slots.
 Status KeysChangeTooFast();
 
-// One thread calls the public methods, without holding a stripe. A keyspace has at most one reader
-// at a time.
+// The public methods must be called from a single thread, with no stripe lock held. A keyspace has
+// at most one KeyReader at a time.
 class KeyReader final : private keyspace::SlotWatch::Listener {
  public:
   using Send = FunctionRef<Status(Chunk)>;
 
-  // Converts all times to Unix times with the same `unix_offset_ms`, so that a clock change does
-  // not alter their differences.
+  // The reader converts all times to Unix times with the fixed `unix_offset_ms`, so that a wall
+  // clock change does not alter the intervals between them.
   KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
   ~KeyReader() override;
   KeyReader(const KeyReader&) = delete;
   KeyReader& operator=(const KeyReader&) = delete;
 
-  // Returns the memory of the slots that the scan has not finished: all slots at first, and 0 after
-  // the first round.
+  // Returns the memory used by the slots that have not been fully scanned. This covers all slots at
+  // first, and is 0 after the first round.
   uint64_t Bytes() const;
   // Sends everything that changed before the call; the first round sends all keys. The reader is
   // unusable after an error.
@@ -62,13 +63,14 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   using Keys = std::unordered_set<std::string, StringHash, std::equal_to<>>;
   struct Item {
     commands::ChunkEntry entry;
-    commands::HeldPieces pieces = nullptr;  // The value of a large key, which `entry` lacks.
+    // For a large key, its value, which is then not stored in `entry`.
+    commands::HeldPieces pieces = nullptr;
     uint64_t growth_bytes = 0;
     int64_t work_ns = 0;
     uint64_t charged_bytes = 0;  // The item's share of backlog_bytes_.
   };
-  // How the changes of the current write reach the target: as whole values, as the command, or as
-  // an HDEL.
+  // How the write being applied is sent to the target: by resending whole values (kValues), by
+  // repeating the command (kCommand), or as an HDEL of expired hash fields (kExpiredFields).
   enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
 
   void BeginWrite(const keyspace::Db& db) override;
@@ -90,13 +92,14 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void Listen(Listener* listener);
   // Returns a view of database 0 that includes expired keys.
   keyspace::Db StoredKeys() const;
-  // Returns the queue item for a key. The caller holds the key's stripe. `object` is null for a
-  // missing key.
+  // Returns the queue item for a key. The caller must hold the key's stripe lock. `object` is null
+  // if the key does not exist.
   Item ReadKey(std::string_view key, const keyspace::Object* object) const;
   void ReadPage();
-  // Queues the value of one stale key of this round. Returns false if none is left.
+  // Queues the value of one key that is stale in this round. Returns false if no such key is left.
   bool ReadStaleKey();
-  // Sends the items that are queued now. The last of them may stay in chunk_ until it is full.
+  // Sends the items that are currently queued. The last few may remain in chunk_ until that chunk
+  // is full.
   Status SendQueued(Send send);
   Status SendItem(Item item, Send send);
   Status SendEntry(const commands::ChunkEntry& entry, uint64_t growth_bytes, int64_t work_ns,
@@ -117,20 +120,20 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   uint64_t bytes_before_ = 0;
   int64_t begin_ns_ = 0;
 
-  // A key turns current or stale only while both mu_ and the key's stripe are held.
+  // A key becomes current or stale only while both mu_ and the key's stripe lock are held.
   mutable Mutex mu_;
   uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
-  uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
-  Keys early_ KIWI_GUARDED_BY(mu_);              // Keys queued before the scan reached them.
-  Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that this round must send again.
+  uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;  // The scan cursor within the first unfinished slot.
+  Keys early_ KIWI_GUARDED_BY(mu_);           // Keys queued before the scan reached them.
+  Keys this_round_ KIWI_GUARDED_BY(mu_);      // Stale keys that this round must send again.
   Keys next_round_ KIWI_GUARDED_BY(mu_);
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
-  // Bytes of large values that may still be queued without charge, since they share memory with the
-  // keyspace.
+  // How many more bytes of large values may be queued without counting toward backlog_bytes_. Such
+  // values share their memory with the keyspace.
   uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
-  Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
+  Status error_ KIWI_GUARDED_BY(mu_);  // Once this is set, every key counts as stale.
 };
 
 }  // namespace kiwi::shards

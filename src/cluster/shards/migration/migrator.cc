@@ -60,8 +60,8 @@ void HandoverGate::DropEnded(int64_t now_ms) {
 namespace {
 
 constexpr size_t kChunksInFlight = 8;
-// The longest time that slots stay frozen, during which their clients wait. It allows for an
-// election in the target.
+// The longest time that slots may stay frozen, which blocks their clients. It is long enough for
+// the target to elect a new leader.
 constexpr int64_t kFreezeMsMax = 3000;
 // A target that is silent for this long is unreachable. The limit allows for an election.
 constexpr int64_t kSilenceMsMax = 10'000;
@@ -137,8 +137,9 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
-    // Check that the witness shard answers, because the slots stay unavailable until it has logged
-    // the commit. The witness ignores this step, since the migration is not committed yet.
+    // Before freezing the slots, check that the witness shard answers: they will stay unavailable
+    // until it has logged the commit. This call is only a probe, which the witness ignores because
+    // the migration is not committed yet.
     KIWI_RETURN_IF_ERROR(channel_.SendToWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
@@ -156,8 +157,8 @@ Status Export::AwaitGate() {
   return {};
 }
 
-// Sends rounds of changes until one is short, because the freeze will last about as long as the
-// last round.
+// Sends rounds of changes until a round finishes quickly, because the freeze will last about as
+// long as the last round.
 Status Export::CatchUp() {
   constexpr int kSetbacksMax = 10;
   constexpr int64_t kShortRoundMs = 20;
@@ -234,8 +235,8 @@ Status Export::SendStep(const Step& step) {
   }
 }
 
-// Checks both shards' clocks after each reply. Expiry times are sent as Unix times, so a clock that
-// is wrong for a single chunk can make keys vanish.
+// Checks both shards' clocks; called after each reply. Expiry times are sent as Unix times, so keys
+// can vanish if a clock is wrong even for a single chunk.
 Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
   if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
       commands::kClockSkewMsMax)
@@ -294,8 +295,8 @@ Status Migrator::Cancel() {
   return local_.store->Execute(commands::MakeStepCommand({StepKind::kCancel}));
 }
 
-// Reads gate.occupied() before the shard's state. A migration calls Leave only after its commit is
-// applied, so a running handover shows in at least one of the two.
+// gate.occupied() must be read before the shard's state. A migration calls Leave only after its
+// commit is applied, so in this order at least one of the two reads sees a running handover.
 Status Migrator::Hold(uint64_t id, int64_t duration_ms) {
   const int64_t now_ms = channel_.NowMs();
   KIWI_RETURN_IF_ERROR(controls_.gate.Hold(id, now_ms, now_ms + duration_ms));
@@ -326,7 +327,8 @@ void Migrator::RunCurrentExport() {
     Export(local_, &exporter_, *migration, &controls_).Run();
 }
 
-// Finishes committed migrations before aborted ones, because clients are waiting for their slots.
+// Finishes committed migrations before aborted ones, because clients are waiting for the slots of a
+// committed migration.
 void Migrator::FinishDecided() {
   constexpr int64_t kRetryMs = 2000;
   if (!local_.node->is_leader() || !local_.serves()) return;

@@ -1,4 +1,4 @@
-// The source's side of migrations, which runs while this node leads its shard.
+// The source shard's side of slot migration. It runs only while this node is the shard's leader.
 #pragma once
 
 #include <atomic>
@@ -19,11 +19,11 @@
 
 namespace kiwi::shards {
 
-// Lets a backup keep this shard from handing over slots while all shards write their checkpoints.
+// Lets a backup stop this shard from handing over slots while all shards write their checkpoints.
 //
 // A migration calls Enter before it freezes its slots, and a backup calls Hold to make Enter fail.
-// Holds live in one node's memory, and expire. Losing one is safe, because a backup checks that it
-// has every slot.
+// Holds exist only in one node's memory, and they expire. Losing a hold is safe, because a backup
+// verifies that it contains every slot.
 //
 // Thread-safe. All times are monotonic.
 class HandoverGate {
@@ -33,8 +33,8 @@ class HandoverGate {
   Status Hold(uint64_t id, int64_t now_ms, int64_t until_ms) KIWI_EXCLUDES(mu_);
   bool IsHeld(int64_t now_ms) KIWI_EXCLUDES(mu_);
 
-  // Returns false while a backup pauses migrations. Otherwise occupied() is true until Leave is
-  // called.
+  // Returns false while a backup holds the gate. Otherwise returns true, and occupied() stays true
+  // until Leave is called.
   bool Enter(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void Leave() KIWI_EXCLUDES(mu_);
   bool occupied() const KIWI_EXCLUDES(mu_);
@@ -43,7 +43,7 @@ class HandoverGate {
   void DropEnded(int64_t now_ms) KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
-  std::map<uint64_t, int64_t> until_ms_ KIWI_GUARDED_BY(mu_);  // by the id of the hold
+  std::map<uint64_t, int64_t> until_ms_ KIWI_GUARDED_BY(mu_);  // Expiry times, by hold id.
   bool occupied_ KIWI_GUARDED_BY(mu_) = false;
 };
 
@@ -57,8 +57,8 @@ struct ExportControls {
   HandoverGate gate;
 };
 
-// Carries out an ExportDriver's actions on the source's leader, from the start of a migration to
-// its decision. Used by one thread. The pointers must outlive it.
+// Carries out an ExportDriver's actions on the source's leader, from the start of a migration until
+// it is committed or aborted. Used by one thread. The pointers must outlive the object.
 class Export {
  public:
   Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
@@ -71,7 +71,7 @@ class Export {
  private:
   struct SentChunk {
     Chunk chunk;
-    int64_t sent_unix_ms = 0;  // of the first attempt
+    int64_t sent_unix_ms = 0;  // When the chunk was first sent.
     Channel::Pending reply;
   };
 
@@ -91,15 +91,16 @@ class Export {
   Status SendRound();
   // Sends the next chunk, and waits while too many are in flight.
   Status Push(Chunk chunk);
-  // Waits for the reply to the oldest chunk in flight. After a transient error, resends them all.
+  // Waits for the reply to the oldest chunk in flight. After a transient error, resends all chunks
+  // in flight.
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
   // Returns an error if the target's time in `reply` is too far from this shard's, or if this
   // shard's clock has jumped.
   Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
-  // Decides whether to resend a request that failed with `error`. Returns ok after a short pause,
-  // or the final error.
+  // Decides whether to resend a request that failed with `error`. If it should be resent, pauses
+  // briefly and returns ok. Otherwise returns the final error.
   Status MayRetry(const Status& error);
   int64_t TimeoutMs() const;
 
@@ -108,14 +109,14 @@ class Export {
   const Channel channel_;
   const Migration migration_;
   ExportControls& controls_;
-  const int64_t unix_offset_ms_;  // the shard's clock offset at the start
+  const int64_t unix_offset_ms_;  // The shard's clock offset when the export began.
   KeyReader reader_;
   std::deque<SentChunk> in_flight_;
-  uint64_t acknowledged_ = 0;  // chunks that the target has applied
+  uint64_t acknowledged_ = 0;  // The number of chunks that the target has applied.
   // Monotonic times.
-  int64_t heard_ms_ = 0;     // the target's last reply
-  int64_t advanced_ms_ = 0;  // the target's last applied step
-  int64_t thaw_ms_ = 0;      // deadline of the freeze; 0 before it
+  int64_t heard_ms_ = 0;     // when the target last replied
+  int64_t advanced_ms_ = 0;  // when the target last applied a step
+  int64_t thaw_ms_ = 0;      // when the freeze must end; 0 until the slots are frozen
 };
 
 // Counts the migrations that this node has run as the source's leader since the process started.
@@ -124,12 +125,12 @@ struct MigrationStats {
   uint64_t aborted = 0;
   uint64_t keys_sent = 0;
   uint64_t bytes_sent = 0;
-  int64_t last_wait_us = 0;  // From the last freeze to the target's activation.
+  int64_t last_wait_us = 0;  // Time from the last freeze until the target activated the slots.
 };
 
-// Runs this shard's outgoing migrations. One background thread copies the keys, and another tells
-// the targets the outcomes, so that a long copy does not delay those messages. One thread calls
-// Start and Stop.
+// Runs this shard's outgoing migrations. One background thread copies the keys. A second one tells
+// each target whether its migration was committed or aborted, so that a long copy does not delay
+// those messages. Start and Stop must be called from the same thread.
 class Migrator {
  public:
   // Create before the node starts.
@@ -140,10 +141,10 @@ class Migrator {
   MigrationStats stats() const;
 
   // Queues a migration, and waits until it is in the log. Returns kInvalidArgument if the shard
-  // does not own the slots, migrates one of them already, or does not know the target.
+  // does not own the slots, is already migrating one of them, or does not know the target.
   Status Begin(ShardId target, const SlotSet& slots);
-  // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there
-  // is none.
+  // Aborts all of this shard's uncommitted outgoing migrations. Returns kInvalidArgument if there
+  // are none.
   Status Cancel();
   // Keeps migrations from freezing and handing over slots for `duration_ms`. Replaces an earlier
   // hold with this id. Returns kBusy if a handover is still running, but sets the hold anyway.
@@ -167,7 +168,7 @@ class Migrator {
   std::atomic<uint64_t> committed_{0};
   std::atomic<uint64_t> aborted_{0};
   std::atomic<int64_t> last_wait_us_{0};
-  // Monotonic time of the next attempt to tell each silent target of an abort.
+  // For each target that has not answered an abort, the monotonic time of the next attempt.
   std::map<ShardId, int64_t> retry_ms_;
   ServiceThread exporter_;
   ServiceThread finisher_;

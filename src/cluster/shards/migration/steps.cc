@@ -103,13 +103,13 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
   return kind == StepKind::kBegin ? Status() : channel_.Sync();
 }
 
-// Proposes a chunk, and replies once it is applied. It waits for no sync, because the sync of
-// kReady covers all chunks.
+// Proposes a chunk, and replies once the chunk is applied. Does not wait for a disk sync, because
+// syncing kReady later makes all chunks durable.
 void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
   if (!request.urgent && local_.node->proposer().holds_bulk())
     return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
-  // Refuse the chunk while old keys are being purged. Applying would refuse it too, but each retry
-  // would fill the log.
+  // Refuse the chunk here while old keys are being purged. The applier would refuse it too, but
+  // then every retry would add the whole chunk to the log.
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (const Migration* const import = CurrentImport(*state);
       import != nullptr && state->garbage.Overlaps(import->slots))
@@ -187,7 +187,7 @@ void StepServer::Purge() {
   });
 }
 
-// Asks the source about an idle import, and abandons an import that is still copying after ten
+// Asks the source about an idle import, and abandons an import that has been in kCopying for ten
 // minutes without progress. This matters only if the source is gone or has lost its log, because
 // otherwise the source ends the migration.
 void StepServer::WatchImport(const Migration& import) {

@@ -20,21 +20,23 @@ namespace kiwi::shards {
 // A request for another shard to apply a step. The keys of a chunk follow it on the wire.
 struct StepRequest {
   Step step;
-  // Memory that the target will need: for all the slots in a kBegin, and for its keys in a kChunk.
+  // Memory that the target will need. In a kBegin this covers all migrating slots, and in a kChunk
+  // only the chunk's keys.
   uint64_t growth_bytes = 0;
   // The source's feature level and commands::SharedVersion. The target refuses the slots until it
   // has reached both.
   uint64_t feature_level = 0;
   uint64_t shared_version = 0;
-  bool urgent = false;  // The slots are frozen, so the chunk does not yield to clients.
+  // True once the slots are frozen; the chunk then does not yield to client traffic.
+  bool urgent = false;
 
   static auto Fields(auto& r) {
     return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent);
   }
 };
 
-// Blocking calls to this shard's log, and to the leader of another shard. Thread-safe. The calls
-// fail with kUnavailable once the node stops.
+// Makes blocking calls that append to this shard's log or contact another shard's leader.
+// Thread-safe. The calls fail with kUnavailable once the node stops.
 class Channel {
  public:
   // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
@@ -44,10 +46,10 @@ class Channel {
 
   // Applies a step through this shard's log. The errors are those of Store::Propose.
   Status Log(const Step& step) const;
-  // Waits until a majority has synced all that this node has applied.
+  // Waits until a majority has synced every entry that this node has applied.
   Status Sync() const;
 
-  // Sends the request to the shard in whose log the step belongs.
+  // Sends the request to the shard that must log the step.
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
@@ -62,11 +64,11 @@ class Channel {
   const LocalShard local_;
 };
 
-// Applies the steps that other shards send to this shard's leader, on a background thread. One
-// thread calls Start and Stop.
+// Runs on this shard's leader, and applies the migration steps from other shards on a background
+// thread. Start and Stop must be called from the same thread.
 class StepServer {
  public:
-  // Proposes evictions that free up to `bytes`. Returns false if it proposes none.
+  // Proposes evictions to free at most `bytes`. Returns false if it proposes none.
   using Evict = std::function<bool(uint64_t bytes)>;
 
   // Create before the node starts. `memory` and this object must outlive the Raft node's threads.
@@ -82,8 +84,8 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
-  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that an import
-  // that must fail evicts no keys.
+  // Returns an error if `bytes` would not fit under maxmemory even after evictions. This check
+  // keeps a doomed import from evicting keys.
   Status CheckFreeSpace(uint64_t bytes) const;
   // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.
   Status Reserve(uint64_t bytes);
@@ -100,7 +102,8 @@ class StepServer {
   std::atomic<bool> purging_{false};  // A purge command has been proposed and not finished.
   Migration watched_;                 // The current import, as last seen.
   int64_t changed_ms_ = 0;            // Monotonic time at which watched_ last changed.
-  int64_t inquired_ms_ = 0;           // Monotonic time of the last kInquire or change.
+  // Monotonic time of the last kInquire, or of the last change to watched_.
+  int64_t inquired_ms_ = 0;
   ServiceThread thread_;
 };
 

@@ -56,7 +56,8 @@ namespace {
 struct BusReplyHead {
   StatusCode code = StatusCode::kOk;
   bool handled = false;
-  // On a refusal: the newest generation of the caller's shard that the called node knows.
+  // Set if the request is refused: the newest generation of the caller's shard, as far as the
+  // called node knows.
   uint64_t generation = 0;
   std::optional<Leadership> leader;
 
@@ -86,7 +87,8 @@ std::optional<Address> ListedAddress(const Self& self) {
 struct RequestHead {
   Method method = {};
   Group from;
-  ShardId shard = kNoShard;  // The receiver's shard, and its generation as the sender knows it.
+  // This field and the next are the receiver's shard and generation, as the sender knows them.
+  ShardId shard = kNoShard;
   uint64_t generation = 0;
   std::optional<Address> sender;  // The sender's address, as its own directory lists it.
 
@@ -120,7 +122,8 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
-  // A fenced node misses changes of users, so its clients must not act on other nodes.
+  // A fenced node no longer receives ACL user changes, so it must not send requests to other nodes
+  // on behalf of its clients.
   if (self_.fenced()) return done(Status(StatusCode::kConfig, "this node is fenced"), {});
   const Group own = self_.group();
   auto on_reply = [done = std::move(done), own, successor = successor_](
@@ -205,13 +208,13 @@ void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
 
 namespace {
 
-// Limits the number of nodes that one call tries. The shard's size is no such limit, because
-// redirects may name nodes that the directory does not list.
+// The maximum number of nodes that one call tries. The shard's size does not bound this number,
+// because redirects may name nodes that the directory does not list.
 constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace
 
-// The state of one call of CallLeader, which has one request in flight at a time.
+// The state of one CallLeader call, which has one request in flight at a time.
 struct Router::Search {
   ShardId shard = kNoShard;
   Method method = {};

@@ -46,8 +46,8 @@ struct Group {
   static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
 };
 
-// Gives the bus this node's state, leader and peers. Implementations are thread-safe, and never
-// wait for a disk.
+// The interface through which the bus reads this node's state, leader and peers. Implementations
+// must be thread-safe, and must never wait for a disk.
 class Self {
  public:
   virtual ~Self() = default;
@@ -119,8 +119,8 @@ class Bus final : private raft::Callee {
  public:
   // Passes the result to the caller. An error keeps its code and its message.
   using Reply = std::function<void(Result<std::string>)>;
-  // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is
-  // gone.
+  // A handler calls `reply` at most once. It may do so on any thread and at any time, even after
+  // the bus has been destroyed.
   using Handler = std::function<void(std::string request, Reply reply)>;
   struct Delivery {
     // If false, no handler has received the request, and none ever will.
@@ -129,34 +129,36 @@ class Bus final : private raft::Callee {
   };
   using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
 
-  // Create the bus before the transport starts, and destroy it after that has stopped. The pointers
-  // must outlive it.
+  // Create the bus before the transport starts, and destroy it after the transport has stopped. The
+  // pointers must outlive the bus.
   Bus(raft::Calls* calls, const Self* self);
 
-  // Call these before the server starts. A handler of HandleOnLeader runs only on the shard's
-  // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
+  // Call these before the server starts. A handler registered with HandleOnLeader runs only on the
+  // shard's leader, which may have been deposed without knowing it. Other nodes reply with
+  // kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // While this node is uninitialized, calls `watch` with the shard to which each caller thinks this
-  // node belongs. Call before the server starts.
+  // While this node is uninitialized, calls `watch` for each incoming request, passing the shard
+  // that the caller believes this node belongs to. Call before the server starts.
   void WatchWhileUninitialized(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
-  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
-  // one method to one address arrive in order. The bus's own errors are:
+  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests with
+  // the same method and address arrive in order. The bus's own errors are:
   // - kBusy: too much is queued for the address;
-  // - kConfig: the node refuses this one or belongs to another cluster, or this node is fenced;
+  // - kConfig: the called node refuses this node or belongs to another cluster, or this node is
+  //   fenced;
   // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
   // Works like Call, but tells `done` whether the request may have been handled, so that the caller
-  // can try another node. The request is not copied. Unless `shard` is kNoShard, a node of another
-  // shard refuses with kConfig.
+  // can try another node. The request is not copied. If `shard` is not kNoShard, a node that
+  // belongs to a different shard refuses the request with kConfig.
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // If another node has reported since the last call that a recovery has replaced this shard,
-  // returns the id of the new generation. Otherwise returns 0.
+  // If another node has reported that a recovery replaced this shard, returns the new generation's
+  // id and clears it. Returns 0 if there has been no such report since the last call.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
-  // Returns the last node of another shard that called while this node's directory listed no other
-  // shard.
+  // Returns the address of the most recent caller from another shard. Callers are recorded only
+  // while this node's directory lists no other shard.
   std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -178,16 +180,16 @@ class Bus final : private raft::Callee {
   std::function<void(ShardId)> watch_;
 };
 
-// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It reports
-// the callers, because a node whose disk predates the shards learns only from their calls that it
-// belongs to a shard.
+// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It still
+// passes each caller to a callback: if this node's disk predates sharding, such calls are the only
+// way for the node to learn that it belongs to a shard.
 class RefusingBus final : private raft::Callee {
  public:
   // Called on the transport's thread with the Group of each caller from another shard.
   using Watch = std::function<void(const Group&)>;
 
-  // Create it before the transport starts, and destroy it after that has stopped. `calls` must
-  // outlive it.
+  // Create this object before the transport starts, and destroy it after the transport has stopped.
+  // `calls` must outlive the object.
   RefusingBus(raft::Calls* calls, Watch watch);
 
  private:
@@ -199,15 +201,16 @@ class RefusingBus final : private raft::Callee {
 // Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
 class Router {
  public:
-  // A leader that has not been confirmed for this long may be replaced by one with a lower term,
-  // because a shard that was restored from a backup may have lower terms than before.
+  // If a known leader has not been confirmed for this long, the router accepts a leader with a
+  // lower term. A shard's term can go back when the shard is restored from a backup.
   static constexpr int64_t kTermTrustedMs = 3000;
 
   // The pointers must outlive the router, and the router must exist until the transport has
   // stopped.
   Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
 
-  // Records the leader of a term, unless the leader of a later term is known. Ignores node 0.
+  // Records `node` as the shard's leader in `term`, unless a leader with a later term is known.
+  // Does nothing if `node` is 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown
   // shard.
@@ -215,13 +218,13 @@ class Router {
   // Returns the result of LeaderOf for the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Sends a request to the leader of `shard`, which may be this node's own, and calls `done` as
-  // Bus::Call does. Follows redirects from nodes that do not lead. Fails with kNotLeader if none
-  // leads, and with kNotFound for an unknown shard.
+  // Sends a request to the leader of `shard`, which may be this node's own shard, and calls `done`
+  // as Bus::Call does. Follows redirects from nodes that are not the leader. Fails with kNotLeader
+  // if no leader is found, and with kNotFound for an unknown shard.
   //
   // Another node is tried only if the request has certainly not been handled. If it may have been,
-  // the call fails with kNetwork, and the next call starts with another node. Requests keep their
-  // order only while the node that is tried first is the leader.
+  // the call fails with kNetwork, and the next call starts with another node. Requests stay in
+  // order only as long as the first node tried is the leader.
   void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                   Bus::Reply done);
 
@@ -229,12 +232,13 @@ class Router {
   struct Route {
     Leadership leader;
     int64_t noted_ms = 0;
-    std::optional<Address> silent;  // the last node that failed, if none has answered since
+    // The last node that failed to answer. Cleared when any node answers.
+    std::optional<Address> silent;
   };
   struct Search;
 
   void Note(ShardId shard, const Leadership& leader);
-  // Returns the node with which a call begins. Its port is 0 if any node will do.
+  // Returns the address that a call tries first. The port is 0 if any node will do.
   Address FirstChoice(const ShardInfo& shard) const;
   // Sends the request to `choice`, or else to any node that has not been tried.
   void TryNext(const std::shared_ptr<Search>& search, Address choice);

@@ -25,13 +25,13 @@ namespace kiwi::shards {
 namespace {
 
 constexpr std::chrono::milliseconds kInterruptCheckPeriod(20);
-// Poll's pause grows by this step. It starts short, because clients of frozen slots wait for
-// AwaitSynced.
+// The pause between Poll's attempts grows by this step. The first pause is short, because clients
+// of frozen slots are blocked until AwaitSynced returns.
 constexpr int64_t kPauseStepUs = 500;
 
 Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
 
-// Calls `done` once the read barrier is passed or refused, and then deletes itself.
+// Calls `done` when the read barrier succeeds or fails, and then deletes itself.
 class AppliedWaiter final : public raft::ReadWaiter {
  public:
   explicit AppliedWaiter(Bus::Reply done) : done_(std::move(done)) {}
@@ -123,8 +123,8 @@ bool Waiter::Repeat(FunctionRef<bool()> step) {
   const scheduler::WorkerPool::LongWait wait;
   while (!step()) {
     if (interrupted_) return false;
-    // Apply entries here if no thread has replaced this worker: all workers may be waiting for
-    // those entries.
+    // If the pool has no substitute for this waiting worker, apply committed entries here.
+    // Otherwise all workers could be waiting for entries that no thread is free to apply.
     if (wait.lacks_substitute()) node_.ApplyCommitted(MayBlock::kYes);
   }
   return true;
@@ -237,8 +237,8 @@ double EvictableShare(keyspace::Keyspace& keyspace) {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockStripeOf(keyspace, stripe * keyspace::kSlotsPerStripe);
     const uint64_t wanted = sampled_keys + keyspace.CountKeys(stripe, /*expiring=*/false) / stride;
-    // A draw stops at the end of a slot's table, so it may return few keys if one hash tag holds
-    // most of them.
+    // SampleKeys stops at the end of a slot's hash table, so one call may return too few keys if
+    // most keys share a hash tag. Call it repeatedly.
     for (int draw = 0; draw < kDrawsMax && sampled_keys < wanted; ++draw)
       keyspace.SampleKeys(stripe, wanted - sampled_keys, /*expiring=*/false, random, weigh);
   }

@@ -1,4 +1,4 @@
-// The local parts that all services of a shard use, and their blocking calls.
+// The components of this node that all shard services use, and blocking wrappers for their calls.
 #pragma once
 
 #include <atomic>
@@ -28,10 +28,12 @@ class Node;
 
 namespace kiwi::shards {
 
-// Blocking calls to the router and the store, which end when the node's services stop.
+// Blocking wrappers for calls to the router and the store. All waits end when the node's services
+// stop.
 //
-// Thread-safe. Callers must hold no stripe, and be neither a net loop nor the transport's thread.
-// While a worker waits, another thread takes its place, so a silent shard delays no other client.
+// Thread-safe. Callers must hold no stripe lock, and must not run on a net loop or the transport's
+// thread. While a worker waits, another thread takes its place in the pool, so an unresponsive
+// shard does not delay other clients.
 class Waiter {
  public:
   using Pending = std::future<Result<std::string>>;
@@ -52,21 +54,22 @@ class Waiter {
   Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
   Result<std::string> Await(Pending& pending);
 
-  // Waits until this node has applied all that its shard has committed, or fails with kBusy or
+  // Waits until this node has applied every entry that its shard has committed. Fails with kBusy or
   // kUnavailable.
   Status AwaitApplied();
-  // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
+  // Waits until a majority has synced every entry that this node has applied. Fails with
+  // kUnavailable.
   Status AwaitSynced(int64_t timeout_ms);
   // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false on a
   // timeout or an interrupt.
   bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
 
  private:
-  // Calls `begin` with a callback, and returns a future for the value that is passed to this
-  // callback.
+  // Calls `begin` with a completion callback, and returns a future that receives the callback's
+  // result.
   Pending Begin(FunctionRef<void(Bus::Reply)> begin);
-  // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is
-  // interrupted.
+  // Calls `step` repeatedly until it returns true; each call should block briefly. Returns false if
+  // the wait is interrupted.
   bool Repeat(FunctionRef<bool()> step);
 
   raft::Node& node_;
@@ -76,8 +79,8 @@ class Waiter {
   std::atomic<bool> interrupted_{false};
 };
 
-// Decodes a request or a reply. It passes an error on, and returns kSerialization for malformed
-// bytes.
+// Decodes a request or a reply. If `bytes` holds an error, returns that error. Returns
+// kSerialization if the bytes are malformed.
 template <typename T>
 Result<T> DecodeMessage(const Result<std::string>& bytes) {
   if (!bytes.ok()) return bytes.status();
@@ -87,8 +90,9 @@ Result<T> DecodeMessage(const Result<std::string>& bytes) {
   return *std::move(value);
 }
 
-// The parts of this node that the shard's services use. All of them outlive the services. The bus
-// and the Raft node stop after the services, and may call back until then.
+// The components of this node that the shard services use. All of them outlive the services. The
+// bus and the Raft node stop after the services do, and may invoke callbacks until they have
+// stopped.
 struct LocalShard {
   raft::Node* node = nullptr;
   keyspace::Keyspace* keyspace = nullptr;
@@ -105,10 +109,10 @@ struct LocalShard {
   // (cluster/shards/core/check_in.h).
   bool serves() const { return *serving; }
   Status CheckServes() const;  // Returns kBusy unless serves().
-  // Returns the users, functions and settings. The version is 0 while a new cluster has not logged
-  // its configured users and settings yet. May wait for a stripe lock.
+  // Returns the ACL users, functions and settings. The version is 0 until a new cluster has logged
+  // its configured users and settings. May wait for a stripe lock.
   SharedCopy ReadShared() const;
-  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
+  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }
 
   // The following methods block, and return kBusy if a later attempt may succeed.
   //
@@ -121,12 +125,13 @@ struct LocalShard {
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 
-// Returns the bytes of each slot, even of those that this shard does not own. Locks each stripe in
-// turn, so the caller must hold none.
+// Returns the size of every slot in bytes, including slots that this shard does not own. Locks each
+// stripe in turn, so the caller must hold no stripe lock.
 std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace);
 
-// Estimates from a sample which fraction of the served bytes maxmemory-policy may evict. Returns 0
-// without maxmemory. Locks stripes like MeasureSlots.
+// Estimates, by sampling the keys that this shard serves, the fraction of their bytes that
+// maxmemory-policy may evict. Returns 0 if maxmemory is not set. The caller must hold no stripe
+// lock.
 double EvictableShare(keyspace::Keyspace& keyspace);
 
 }  // namespace kiwi::shards

@@ -10,8 +10,8 @@
 namespace kiwi::shards {
 namespace {
 
-// Converts a write's result to the codes that Store::Propose documents, without the error's first
-// word.
+// Converts a write's result to the status codes that Store::Propose documents. Strips the error
+// prefix, such as "ERR", from the message.
 Status StatusOfReply(const request::WriteResult& reply) {
   if (reply.ok()) return {};
   StatusCode code = reply.status().code();

@@ -1,4 +1,4 @@
-// Gives the parts of this node the state of its shard, and changes that state through the log.
+// Gives this node's components access to the shard's state, and changes that state through the log.
 #pragma once
 
 #include <atomic>
@@ -22,8 +22,8 @@ class Node;
 
 namespace kiwi::shards {
 
-// The ACL user on whose behalf a change is logged, with the digest of that user's record on the
-// client's node. `user` is empty for the server's own changes.
+// The ACL user on whose behalf a change is logged. `digest` is the digest of that user's record as
+// the client's node saw it. `user` is empty for the server's own changes.
 struct Actor {
   std::string user;
   uint64_t digest = 0;
@@ -43,24 +43,24 @@ class Store final : public keyspace::RecordListener {
   std::shared_ptr<const ShardState> state() const;
   // Returns the applied version of the users, functions and settings (commands::SharedVersion).
   uint64_t users_version() const { return users_version_; }
-  // Adds a callback that runs after each change, with all stripes held. It must be quick, and take
-  // no stripe lock. Call before the node starts.
+  // Adds a callback that runs after each state change, with all stripe locks held. It must be
+  // quick, and must not take a stripe lock. Call before the node starts.
   void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
 
-  // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It
-  // gets:
+  // Proposes an internal command, and calls `done` once, on any thread. `done` must not block. It
+  // receives:
   // - ok, if this node has applied the command and its reply is not an error;
-  // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR;
-  // - kUnavailable, if the proposal has failed. It may still take effect.
-  // If the command adds `growth` bytes of keys, it gets a lower priority, and yields to the writes
-  // of clients.
+  // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR respectively;
+  // - kUnavailable, if the proposal has failed. The command may still take effect.
+  // `growth` is the number of bytes that the command adds to the keyspace. If it is not 0, the
+  // command gets a lower priority and yields to client writes.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
   // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the
   // command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
-  // Proposes a command for the client that this thread serves, so that the user's permissions are
-  // checked when it is applied. Waits for the result, which is as for Propose. The caller must hold
-  // no stripe, and must not be a net loop.
+  // Proposes a command on behalf of the client that this thread is serving, so that the ACL user's
+  // permissions are checked when the command is applied. Waits for the result, which has the same
+  // codes as for Propose. The caller must hold no stripe lock, and must not be a net loop.
   Status Execute(const std::vector<std::string>& args);
 
  private:

@@ -19,14 +19,14 @@ constexpr uint64_t kDiskReserveMax = uint64_t{4} << 30;
 // next one.
 constexpr uint64_t kCopiesOnDisk = 3;
 
-// The peers' medians are raised to at least these values, so that a node that is fast in absolute
-// terms never counts as slow.
+// Lower bounds for the peer medians, so that a node never counts as slow if it is fast in absolute
+// terms.
 constexpr uint64_t kUsualSyncUs = 10'000;
 constexpr uint64_t kUsualLagMs = 1000;
 constexpr uint64_t kUsualLoadPercent = 100;
 constexpr int kLoadScoreMin = 60;
 
-// The medians of a set of nodes.
+// The median measurements of a set of nodes.
 struct Usual {
   uint64_t sync_us = 0;
   uint64_t lag_ms = 0;
@@ -163,8 +163,8 @@ std::vector<ShardSurvey> Survey(const Snapshot& snapshot) {
   AttachReports(snapshot.reports, &shards);
   for (ShardSurvey& shard : shards) AttachFollowers(&shard);
 
-  // Compare a node with the members of its shard, which write the same data. Compare a shard's only
-  // node with all nodes.
+  // Compare each node with the members of its shard, because they write the same data. If a shard
+  // has only one node, compare that node with all nodes in the cluster.
   const Usual everywhere = UsualOf(shards);
   for (ShardSurvey& shard : shards) {
     const Usual peers = shard.nodes.size() > 1 ? UsualOf({&shard, 1}) : everywhere;

@@ -54,8 +54,8 @@ struct ShardSurvey {
 // directory's order, and points into `snapshot`.
 std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
 
-// Scores a node by its fault, free memory and free disk space, which need no comparison with its
-// peers.
+// Scores a node only by its fault, free memory and free disk space: the parts of the score that
+// need no comparison with peers.
 Health ScoreAlone(const Vitals& vitals);
 
 // Returns why a spare should not be used now, or an empty string.
@@ -63,14 +63,14 @@ std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t FreeBytesOnMachine(const Vitals& vitals);
-// Returns how many more bytes of data fit on every reporting node of the shard, including under its
-// maxmemory. If IsCache is true, the shard's current data count as free space, because they can be
-// evicted.
+// Returns how many more bytes of data fit on every reporting node of the shard, taking maxmemory
+// into account too. If IsCache is true, the shard's current data counts as free space, because it
+// can be evicted.
 uint64_t FreeBytesInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
 bool IsCache(const ShardSurvey& shard);
 
-// Returns a size for people to read, such as "1.5 GB".
+// Formats a size in human-readable form, such as "1.5 GB".
 std::string DescribeBytes(uint64_t bytes);
 
 }  // namespace kiwi::shards

@@ -27,7 +27,7 @@ namespace kiwi::shards {
 namespace {
 
 constexpr int kDoublingsMax = 6;
-// A report that arrives this soon after an action may have been written before it.
+// A report that arrives within this time after an action may still predate the action.
 constexpr int64_t kReportTravelMs = 1000;
 
 // Returns the report of the shard's leader if it was written after `since_ms`, or else null.
@@ -54,8 +54,8 @@ int64_t Attempts::CooldownEndMs(const Policy& policy) const {
 std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
                                                const std::vector<ShardSurvey>& shards) {
   const int64_t now_ms = snapshot.now_ms;
-  // Cap the elapsed time, so that a pause of this process does not count as time that other nodes
-  // were ill or dead.
+  // Cap the elapsed time, so that a stall of this process is not counted as time during which other
+  // nodes were ill or dead.
   const int64_t elapsed_ms = std::min(now_ms - last_ms_.value_or(now_ms), kSilentMs);
   last_ms_ = now_ms;
   observed_ms_ += elapsed_ms;
@@ -84,9 +84,9 @@ void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t ela
   ShardHistory& history = shards_[shard.info->id];
   const NodeSurvey* const leader = shard.Leader();
   if (leader != nullptr) {
-    // Restart the cooldown during a migration, and after an election, because a new leader may
-    // still be applying its log and report wrong sizes. The cooldown also lets an operator add
-    // several shards before slots begin to move.
+    // Restart the migration cooldown while a migration is running. Also restart it after an
+    // election, because a new leader may still be applying its log and so report wrong sizes. The
+    // cooldown also lets an operator add several shards before slots begin to move.
     const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
     if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
     history.slots = leader->report->vitals.slots;
@@ -116,8 +116,8 @@ void History::Note(const Action& action, bool ok, int64_t now_ms) {
   }
 }
 
-// Records a migration's result. After a failure both source and target back off, because either may
-// have caused it.
+// Records a migration's result. After a failure, both the source and the target back off, because
+// either may have caused it.
 void History::EndMigration(const Action& action, bool ok, int64_t now_ms) {
   for (const ShardId id : {action.shard, action.target}) {
     shards_[id].migrations.Note(ok, now_ms);
@@ -144,13 +144,14 @@ namespace {
 
 // Chooses the migrations that even out the data.
 //
-// A slot weighs its bytes plus 1 KB, so shards with hardly any data get equal numbers of slots
+// A slot's weight is its size plus 1 KB, so shards with hardly any data get equal numbers of slots
 // without a special rule. The goal for each shard is an equal share of the total weight. If a
 // single slot outweighs that share, the goal for its shard is to keep only this slot, and the other
 // shards share the rest.
 //
-// Except for draining, a migration must leave its target clearly lighter than its source was. This
-// lowers the sum of the squared weights, so migrations come to an end while the data stay the same.
+// Unless the source is draining, a migration must leave the target clearly lighter than the source
+// was before. Each migration thus lowers the sum of the squared shard weights, which guarantees
+// that balancing terminates if the data does not change.
 
 // A shard as the slot balancer sees it. `slots`, `bytes` and `largest_slot_bytes` cover the slots
 // that it owns.
@@ -162,9 +163,9 @@ struct ShardLoad {
   uint64_t room_bytes = 0;
   bool cache = false;  // The shard evicts keys, so migrations do not use up its free space.
   SlotSet owned;
-  const SlotSizes* sizes = nullptr;  // the sizes of `owned`; null if unknown
+  const SlotSizes* sizes = nullptr;  // The sizes of the slots in `owned`, or null if unknown.
   bool draining = false;
-  bool busy = false;  // Migrating or cooling down, and available again soon.
+  bool busy = false;  // The shard is migrating or cooling down, but will be available again soon.
   bool gives = true;
   bool takes = true;
   int failures = 0;  // consecutive failed migrations
@@ -178,13 +179,14 @@ struct SlotChoice {
 
 constexpr double kEvenTolerance = 0.05;
 constexpr double kSlotWeight = 1024;
-// Limits the slot ranges of one migration, because each range may add two runs to the slot map.
+// The maximum number of slot ranges in one migration. Each range may add two runs to the slot map.
 constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
 // The next three constants are fractions of a shard's equal share of the weight (Scale::share).
 constexpr double kStep = kEvenTolerance / 2;  // A migration tries to move at least this much.
 constexpr double kWorthwhile = 0.01;          // Smaller migrations are skipped.
-constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
+// The target must end up at least this much lighter than the source was before the migration.
+constexpr double kMargin = 0.02;
 
 double WeightOf(uint64_t bytes, uint64_t slots = 1) {
   return static_cast<double>(bytes) + kSlotWeight * static_cast<double>(slots);
@@ -210,8 +212,8 @@ Scale Weigh(const std::vector<ShardLoad>& shards) {
     total += scale.shards.back().weight;
     if (!shard.draining) largest.push_back(WeightOf(shard.largest_slot_bytes));
   }
-  // A slot that outweighs the equal share gets a shard to itself. Leave both out when computing the
-  // others' share.
+  // A slot that outweighs the equal share gets a shard to itself. Exclude that slot and its shard
+  // when computing the share of the other shards.
   std::ranges::sort(largest);
   const auto share = [&] {
     return total / static_cast<double>(std::max<size_t>(1, largest.size()));
@@ -239,8 +241,8 @@ struct Limits {
   double wanted = 0;  // approximate weight to pick
   double weight_min = 0;
   double weight_max = 0;
-  uint64_t bytes_max = 0;   // Only a migration of one slot may be larger.
-  uint64_t room_bytes = 0;  // No migration may be larger.
+  uint64_t bytes_max = 0;   // Size limit, which only a single-slot migration may exceed.
+  uint64_t room_bytes = 0;  // Hard size limit: the free space on the target.
 };
 
 struct Picked {
@@ -249,15 +251,17 @@ struct Picked {
   double weight = 0;
 };
 
-// Picks slots of one source for one target.
+// Picks the slots to move from one source shard to one target shard.
 class SlotPicker {
  public:
   SlotPicker(const SlotSizes& source, const SlotSet& target, const Limits& limits)
       : source_(source), target_(target), limits_(limits) {}
 
-  // Returns some of `candidates`, which the source owns, or nullopt if none fit the limits.
+  // Picks slots from `candidates`, all of which the source must own. Returns nullopt if none fit
+  // the limits.
   std::optional<Picked> Pick(const SlotSet& candidates) const {
-    // Prefer ranges adjacent to the target's, and then short ones, to keep the slot map small.
+    // To keep the slot map small, prefer ranges that are adjacent to the target's slots, and then
+    // short ranges.
     std::vector<SlotRange> ranges = candidates.ranges();
     std::ranges::stable_sort(ranges, {}, [this](const SlotRange& range) {
       return std::pair(!Touches(range, target_), range.last - range.first);
@@ -332,16 +336,16 @@ class SlotPicker {
   const Limits limits_;
 };
 
-// Returns how much the source should give to the target, or nullopt for nothing. The caller sets
-// `patient` if some shard is busy now and may soon be a better partner. A migration is then planned
-// only if both sides need it.
+// Returns the limits for a migration from `source` to `target`, or nullopt if nothing should move.
+// The caller sets `patient` if some shard is busy now but may soon be a better partner. In that
+// case a migration is planned only if both the source and the target need it.
 std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, double share,
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
-  // A cache cannot evict keys that are still arriving. Limit the migration to a quarter of its
-  // capacity (room_bytes), so that it still has enough other keys to choose the least useful ones
-  // from.
+  // A target that evicts keys (a cache) cannot evict the ones that are still being imported. Limit
+  // the migration to a quarter of the target's capacity (room_bytes), so that eviction still has
+  // enough other keys to choose from.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -356,7 +360,8 @@ std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, dou
     limits.weight_min = std::min(kWorthwhile * share, static_cast<double>(bytes_max) / 2);
     limits.weight_max = source.weight - target.weight - kMargin * share;
   }
-  // Halve the amount after each failure, which isolates a slot that cannot move.
+  // Halve the amount to move after each failure, so that retries narrow down a slot that cannot be
+  // migrated.
   if (const int failures = source.shard->failures; failures > 0) {
     limits.wanted = std::ldexp(std::min(limits.wanted, WeightOf(bytes_max, source.shard->slots)),
                                -std::min(failures, kHalvingsMax));
@@ -407,8 +412,8 @@ Action MigrationOf(const Weighed& source, const Weighed& target, const Picked& p
                                  target.shard->id, ReasonFor(source, target, share))};
 }
 
-// Returns true if a draining shard has slots, or another shard is further than `tolerance` from its
-// goal. The tolerance is a fraction of the share.
+// Returns true if a draining shard still has slots, or if any other shard's weight is further than
+// `tolerance` from its goal. `tolerance` is a fraction of the equal share.
 bool IsUneven(const std::vector<ShardLoad>& shards, double tolerance) {
   const Scale scale = Weigh(shards);
   return std::ranges::any_of(scale.shards, [&](const Weighed& weighed) {
@@ -416,8 +421,8 @@ bool IsUneven(const std::vector<ShardLoad>& shards, double tolerance) {
   });
 }
 
-// Chooses the next migration that brings the shards within kEvenTolerance. It has at most
-// `bytes_max` bytes, unless it has only one slot.
+// Chooses the next migration toward bringing all shards within kEvenTolerance. The migration moves
+// at most `bytes_max` bytes, unless it consists of a single slot.
 SlotChoice ChooseMigration(const std::vector<ShardLoad>& shards, uint64_t bytes_max) {
   const Scale scale = Weigh(shards);
   const bool patient = std::ranges::any_of(shards, &ShardLoad::busy);
@@ -451,7 +456,8 @@ SlotChoice ChooseMigration(const std::vector<ShardLoad>& shards, uint64_t bytes_
 // --- The planner ---
 
 constexpr double kUnevenTolerance = 0.2;
-constexpr int64_t kJoinMs = 60'000;  // minimum time for a spare to restart as a member
+// The minimum time that a spare is given to restart as a member.
+constexpr int64_t kJoinMs = 60'000;
 
 std::string NameOf(const ShardSurvey& shard, const NodeSurvey& node) {
   return fmt::format("node {} of shard {}", node.info->id, shard.info->id);
@@ -486,8 +492,8 @@ bool CanLead(const NodeSurvey& node) {
   return node.info->voter && node.health.well() && node.seen != nullptr && node.seen->caught_up;
 }
 
-// Makes one decision. Tries the duties listed in planner.h in order, and takes the first action
-// that one returns.
+// Makes one planning decision. Tries the duties listed in planner.h in order, and stops at the
+// first duty that returns an action.
 class Planner {
  public:
   Planner(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards, const History& history,
@@ -524,8 +530,8 @@ class Planner {
 
   std::optional<Candidate> BestSpare(const ShardSurvey& shard, const NodeSurvey& old) const;
   ShardLoad LoadOf(const ShardSurvey& shard, SlotSet owned) const;
-  // Returns true if the cooldown of the given kind of attempts has ended, and the shard's leader
-  // has reported since.
+  // Returns true if the shard's cooldown for `attempts` has ended, and the shard's leader has sent
+  // a report since then.
   bool CooledDown(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
     const NodeSurvey* const leader = shard.Leader();
     return leader != nullptr && snapshot_.now_ms - leader->report_age_ms >=
@@ -555,8 +561,8 @@ class Planner {
   Decision decision_;
 };
 
-// Returns false if reports are missing or too many voters look ill. Ignores learners, because new
-// ones start silent.
+// Returns false if reports are missing or too many voters look ill. Ignores learners, because a new
+// learner has not reported yet and would look ill.
 bool Planner::TrustsReports() {
   size_t voters = 0;
   size_t ill = 0;
@@ -623,7 +629,8 @@ Planner::Next Planner::ContinueReplacement(const ShardSurvey& shard, const Spare
                                                    address, NameOf(shard, *old)));
 }
 
-// Takes the next step while the old member and its replacement are both in the shard.
+// Returns the next step of a replacement, at the stage where both the old member and the new one
+// are in the shard.
 Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& old,
                                    const NodeSurvey& fresh) {
   const auto step = [&shard](ActionKind kind, const NodeSurvey& node, const NodeSurvey& successor,
@@ -696,8 +703,8 @@ Planner::Next Planner::ReplaceDead() {
   return std::nullopt;
 }
 
-// Replaces a voter that shares a zone or host. This is costly and not urgent, so it waits for all
-// other replacements.
+// Replaces a voter that shares its zone or host with another voter. This is costly and not urgent,
+// so it waits until all other replacements have finished.
 Planner::Next Planner::SpreadReplicas() {
   const std::vector<Spare>& spares = snapshot_.directory.spares;
   const auto reserved = [](const Spare& spare) { return spare.shard != kNoShard; };
@@ -706,8 +713,8 @@ Planner::Next Planner::SpreadReplicas() {
     const auto sound = [](const NodeSurvey& node) { return node.reports() && !node.health.ill(); };
     if (shard.info->draining || !std::ranges::all_of(shard.nodes, sound)) continue;
     if (!CooledDown(shard, &ShardHistory::replacements)) continue;
-    // Replacing followers is enough, because the leader can share its host or zone only with a
-    // follower.
+    // Consider only followers. If the leader shares its host or zone, it does so with a follower,
+    // and replacing that follower is enough.
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.info->voter || &node == shard.Leader()) continue;
       const Crowding now = CrowdingOf(node.report->vitals, shard, node);
@@ -749,8 +756,9 @@ Planner::Next Planner::RelieveIllLeader() {
   return std::nullopt;
 }
 
-// Evens out the leaders over the hosts. All shards share one cooldown, so that the reports reflect
-// the last transfer. Migrating shards are skipped, because a transfer would fail the migration.
+// Spreads the leaders evenly across the hosts. All shards share one cooldown, so that the reports
+// reflect the last leadership transfer. Migrating shards are skipped, because a transfer would make
+// the migration fail.
 Planner::Next Planner::SpreadLeaders() {
   std::map<std::string_view, int> leaders;
   for (const ShardSurvey& shard : shards_) {
@@ -762,7 +770,9 @@ Planner::Next Planner::SpreadLeaders() {
     ++leaders[leader->report->vitals.host];
   }
   Next best;
-  int best_gap = 1;  // With a gap of one leader, a transfer would only reverse the imbalance.
+  // Require the two hosts' leader counts to differ by more than 1. With a gap of 1, a transfer
+  // would only reverse the imbalance.
+  int best_gap = 1;
   for (const ShardSurvey& shard : shards_) {
     if (!CooledDown(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
     const std::string_view from = shard.Leader()->report->vitals.host;
@@ -790,12 +800,12 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
   const ShardHistory& past = history_.Of(shard.info->id);
   const auto sizes = snapshot_.sizes.find(shard.info->id);
   const bool measured = sizes != snapshot_.sizes.end();
-  // The directory learns of a migration after the shard does, so `owned` may disagree with the
-  // shard's own figures.
+  // `owned` comes from the directory, which learns of a migration later than the shard does. So
+  // `owned` may disagree with the figures that the shard reports.
   const bool behind = owned.size() != vitals.slots || (measured && sizes->second.slots != owned);
   const bool rested = CooledDown(shard, &ShardHistory::migrations);
-  // A shard that backs off after a failure, or is replacing a member, neither gives nor takes slots
-  // for now.
+  // A shard can neither give nor take slots while it is backing off after a failure or replacing a
+  // member.
   const bool available = (rested || past.migrations.failures == 0) && !Replacing(shard);
   return {.id = shard.info->id,
           .slots = vitals.slots,
@@ -921,9 +931,9 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
                   fmt::format("no other shard has space for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
   }
-  // Report an error if only a lack of space leaves the plan empty, because an empty plan means
-  // balance. Skip this check while a shard drains, so that a full shard does not block the removal
-  // of another one.
+  // Callers take an empty plan to mean that the shards are balanced, so report an error if the plan
+  // is empty only for lack of space. Skip this check while a shard is draining, so that a full
+  // shard does not block the removal of another one.
   if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
     for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();
     if (const auto wanted = ChooseMigration(loads, policy.migration_bytes).action) {

@@ -1,17 +1,18 @@
 // Decides what the balancer does next. The planner is a pure function, and tries these duties in
 // order:
 //
-// 1. Replace a voter that has been dead for Policy::dead_ms with a spare.
-// 2. Take the leadership from a node that has been ill for Policy::ill_ms, if a peer is well.
+// 1. If a voter has been dead for Policy::dead_ms, replace it with a spare.
+// 2. If a leader has been ill for Policy::ill_ms and a peer is well, transfer the leadership.
 // 3. Replace a voter with a spare if that spreads the shard over more zones or hosts.
-// 4. Even out the leaders over the hosts.
-// 5. Migrate slots once a shard drains or is 20 % off its share, until all are within 5 %.
+// 4. Spread the leaders evenly across the hosts.
+// 5. If a shard is draining or is 20% off its share of the data, migrate slots until all shards are
+//    within 5%.
 //
-// A replacement begins by reserving its spare in the directory. Each further step follows from the
-// shard's members, so any later leader of the first shard can continue it.
+// A replacement begins by reserving its spare in the directory. Each further step is derived from
+// the shard's current members, so any later leader of shard 1 can continue the replacement.
 //
 // The planner does nothing while more than a third of the voters look ill, because the fault may
-// then lie with the node on which it runs.
+// then lie with the planner's own node.
 #pragma once
 
 #include <cstddef>
@@ -33,7 +34,7 @@ inline constexpr int64_t kLongAgoMs = std::numeric_limits<int64_t>::min() / 2;
 
 struct Attempts {
   int64_t last_ms = kLongAgoMs;
-  int failures = 0;  // since the last success
+  int failures = 0;  // Consecutive failures since the last success.
 
   void Note(bool ok, int64_t now_ms);
   // Returns the time at which the cooldown after the last attempt ends. Each consecutive failure
@@ -43,7 +44,9 @@ struct Attempts {
 
 struct NodeHistory {
   int64_t ill_ms = 0;
-  int64_t dead_ms = 0;  // Grows only while the shard has a leader that does not hear the node.
+  // How long the node has been dead. Grows only while its shard has a leader, and that leader does
+  // not hear from the node.
+  int64_t dead_ms = 0;
 };
 
 struct ShardHistory {
@@ -51,10 +54,10 @@ struct ShardHistory {
   Attempts replacements;
   Attempts transfers;
   Attempts migrations;  // includes migrations that operators begin
-  // The planner has begun a migration from or to the shard, and has not seen it end yet.
+  // True if the planner has started a migration from or to this shard, and has not yet seen it end.
   bool awaited = false;
   SlotSet refused;  // the slots of the last failed migration
-  // The term and the number of slots in the last report of the shard's leader.
+  // The term and the slot count from the latest report by the shard's leader.
   uint64_t term = 0;
   uint64_t slots = 0;
 };
@@ -82,9 +85,9 @@ class History {
   // Returns an empty history for an unknown shard.
   const ShardHistory& Of(ShardId shard) const;
   NodeHistory Of(ShardId shard, uint64_t node) const;
-  // Returns how long snapshots have been observed.
+  // Returns the total time that the observed snapshots cover.
   int64_t observed_ms() const { return observed_ms_; }
-  // Returns the time of the last transfer of leadership in any shard.
+  // Returns the time of the last leadership transfer in any shard.
   int64_t transferred_ms() const { return transferred_ms_; }
   // Returns true from the start of a planned migration until NoteBalanced.
   bool balancing() const { return balancing_; }
@@ -93,7 +96,7 @@ class History {
   struct Begun {
     Action action;
     int64_t at_ms = 0;
-    uint64_t source_slots = 0;  // the source's slot count at that time
+    uint64_t source_slots = 0;  // The source's slot count when the migration began.
   };
 
   void ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t elapsed_ms);
@@ -107,24 +110,26 @@ class History {
   bool balancing_ = false;
 };
 
-// Limit for concurrent migrations. No shard takes part in two of them.
+// The maximum number of concurrent migrations. A shard takes part in at most one at a time.
 inline constexpr size_t kMigrationsAtOnceMax = 8;
 
 struct Decision {
   std::optional<Action> action;
-  ShardId needs_sizes = kNoShard;  // Add this shard to Snapshot::sizes, and plan again.
-  std::string obstacle;            // why a needed action cannot be taken now
-  bool balanced = false;           // No migration runs, and none would improve the balance.
+  // If set, the caller must add this shard's slot sizes to Snapshot::sizes and plan again.
+  ShardId needs_sizes = kNoShard;
+  std::string obstacle;   // why a needed action cannot be taken now
+  bool balanced = false;  // No migration runs, and none would improve the balance.
 };
 
-// Chooses the balancer's next action. `shards` is Survey(snapshot), and `history` must have
-// observed both.
+// Chooses the balancer's next action. `shards` must be Survey(snapshot), and both must already have
+// been passed to History::Observe on `history`.
 Decision PlanNext(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards,
                   const History& history, const Policy& policy);
 
-// Returns all migrations that would empty the draining shards and even out the others, in the order
-// in which they can run. Returns kBusy unless Snapshot::sizes covers each shard and each slot, and
-// kNoSpace if a draining shard cannot be emptied, or if only a lack of space leaves the plan empty.
+// Returns all migrations needed to empty the draining shards and even out the others, in an order
+// in which they can run. Returns kBusy unless Snapshot::sizes covers every shard and every slot.
+// Returns kNoSpace if a draining shard cannot be emptied, or if lack of space is the only reason
+// that no migration is planned.
 Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& policy);
 
 }  // namespace kiwi::shards

@@ -16,9 +16,9 @@ namespace kiwi::shards {
 
 struct Policy {
   int64_t dead_ms = 600'000;  // A member is replaced once it has been silent for this long.
-  int64_t ill_ms = 30'000;    // A leader hands over once it has been ill for this long.
-  int64_t rest_ms = 10'000;   // cooldown of a shard after an action; longer after failures
-  // Size limit of a migration, unless it has only one slot.
+  int64_t ill_ms = 30'000;  // A leader transfers its leadership once it has been ill for this long.
+  int64_t rest_ms = 10'000;  // A shard's cooldown after an action. It is longer after failures.
+  // The size limit for one migration. A single-slot migration may exceed it.
   uint64_t migration_bytes = uint64_t{1} << 30;
 };
 
@@ -45,17 +45,18 @@ struct Snapshot {
   Directory directory;
   std::vector<ReceivedReport> reports;
   std::map<Address, SpareState> spares;  // Only the spares that have been asked.
-  std::map<ShardId, SlotSizes> sizes;    // only shards that a plan has asked for
+  std::map<ShardId, SlotSizes> sizes;    // Only the shards whose sizes the planner has asked for.
 };
 
-// The numbers are part of the wire format. The first five kinds are the steps of a replacement.
+// The numbers are part of the wire format. The first five kinds are the steps of replacing a member
+// with a spare.
 enum class ActionKind : uint8_t {
   kReserveSpare,  // Reserves `spare` to replace `node`.
   kAddLearner,    // Adds `spare` to the shard.
   kPromote,       // Makes `node` a voter.
-  kRemove,        // Removes `node`. A voter is removed only if `successor` votes and has caught up.
-  kForgetSpare,   // Takes `spare` off the list, because it has become a member.
-  kReleaseSpare,  // Frees `spare` for other replacements.
+  kRemove,  // Removes `node`. If it is a voter, `successor` must be a voter that has caught up.
+  kForgetSpare,     // Takes `spare` off the list, because it has become a member.
+  kReleaseSpare,    // Frees `spare` for other replacements.
   kTransferLeader,  // Makes `node` the leader.
   kMigrate,         // Begins to migrate `slots` to `target`.
 };
@@ -66,8 +67,8 @@ inline constexpr std::string_view kActionNames[] = {
 struct Action {
   ActionKind kind = ActionKind::kMigrate;
   ShardId shard = kNoShard;  // The shard whose leader carries out the action.
-  // The members that the plan assumes. The shard's leader refuses the action if they differ. Empty
-  // for migrations.
+  // The shard's members at planning time. The shard's leader refuses the action if the actual
+  // members differ. Empty for migrations.
   std::vector<uint64_t> members;
   uint64_t node = 0;
   uint64_t successor = 0;

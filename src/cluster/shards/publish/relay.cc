@@ -33,7 +33,8 @@ bool Outbox::Add(std::shared_ptr<const Parcel> parcel) {
 
 uint64_t Outbox::Expire(int64_t now_ms) {
   uint64_t dropped = 0;
-  // A sent batch may have arrived, so drop it whole instead of rebatching its messages.
+  // A batch that was already sent may have arrived, so drop all of it. Putting its unexpired
+  // messages into a new batch could deliver them twice.
   while (!empty() && now_ms - parcels_.front()->born_ms > kAgeMsMax)
     dropped += batch_ != nullptr ? PopBatch() : PopParcel();
   return dropped;
@@ -67,7 +68,7 @@ uint64_t Outbox::PopParcel() {
 
 namespace {
 
-// After all nodes of a shard have failed, the sender waits this long before each further attempt.
+// Once every node of a shard has failed to answer, the sender waits this long between attempts.
 constexpr int64_t kPublishRetryMs = 100;
 
 }  // namespace
@@ -86,7 +87,7 @@ Status PublishSender::Start() {
 
 void PublishSender::NoteState() {
   const std::shared_ptr<const ShardState> state = local_.self->state();
-  // A shard that the directory does not list misses changes of users, so it must not relay its
+  // A shard that is not in the directory receives no ACL user changes, so it must not relay its
   // clients' messages.
   active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
 }
@@ -142,8 +143,8 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
   CountDropped(target.outbox.Expire(now_ms), shard.id);
   if (target.outbox.empty() || now_ms < target.retry_ms) return;
 
-  // Each sender starts with a different node of the shard, to spread the work of forwarding batches
-  // to its members.
+  // Each sender starts with a different node of the destination shard. This spreads the work of
+  // forwarding batches within that shard.
   auto node = std::ranges::find(shard.nodes, target.node, &NodeInfo::id);
   if (node == shard.nodes.end()) {
     node = shard.nodes.begin() + static_cast<ptrdiff_t>((head_.node - 1) % shard.nodes.size());
@@ -185,7 +186,7 @@ void PublishSender::CountDropped(uint64_t count, ShardId shard) {
 namespace {
 
 constexpr size_t kPublishersMax = 16384;
-// An unreachable member is skipped for this long, so that not every batch tries to connect.
+// An unreachable member is skipped for this long, to avoid a connection attempt for every batch.
 constexpr int64_t kSkipMemberMs = 50;
 
 }  // namespace
@@ -193,8 +194,8 @@ constexpr int64_t kSkipMemberMs = 50;
 PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
     : local_(local), pubsub_(*pubsub) {
   local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted user
-    // may still be subscribed.
+    // Refuse the batch while this shard is not serving: its ACL users may be out of date, so a
+    // deleted user may still be subscribed.
     reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
   });
 }

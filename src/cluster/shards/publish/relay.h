@@ -1,7 +1,7 @@
-// Relays published messages to the other shards (README.md).
+// Relays Pub/Sub messages to the other shards (README.md).
 //
-// The request of Method::kPublish is a PublishHead, followed by the messages. Each is a channel and
-// a text, both length-prefixed.
+// A Method::kPublish request consists of a PublishHead followed by the messages. Each message is a
+// channel name and a payload, both length-prefixed.
 #pragma once
 
 #include <atomic>
@@ -27,22 +27,25 @@
 namespace kiwi::shards {
 
 struct PublishHead {
-  // `shard`, `node` and `run` identify the publishing process. `run` is random for each start.
+  // `shard`, `node` and `run` identify the publishing process. `run` is a random id, chosen each
+  // time the process starts.
   ShardId shard = kNoShard;
   uint64_t node = 0;
   uint64_t run = 0;
-  // Increases with each batch of the process. A resent batch keeps its number.
+  // The batch's sequence number within the publishing process. A resent batch keeps its number.
   uint64_t number = 0;
-  bool passed_on = false;  // Forwarded within the receiver's shard, so it is not forwarded again.
+  // True if another member of the receiver's shard forwarded the batch, so it must not be forwarded
+  // again.
+  bool passed_on = false;
 
   static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }
 };
 
-// A batch takes no further message once it has this size, because delivering it blocks the
-// transport's thread.
+// No more messages are added to a batch once it reaches this size, because delivering a batch
+// blocks the transport's thread.
 inline constexpr size_t kPublishBatchBytes = 64 << 10;
 
-// Returns how long a node may take to confirm a batch of this size.
+// Returns how long a node may take to acknowledge a batch of this size.
 constexpr int64_t PublishTimeoutMs(size_t bytes) {
   return 1000 + static_cast<int64_t>(bytes / 10'000);
 }
@@ -54,21 +57,23 @@ struct Parcel {
   int64_t born_ms = 0;
 };
 
-// The published messages that one shard has not confirmed yet. Not thread-safe.
+// Holds published messages until one destination shard has acknowledged them. Not thread-safe.
 class Outbox {
  public:
   // An outbox refuses further messages once it holds this much.
   static constexpr size_t kBytesMax = size_t{16} << 20;
-  // Older messages are dropped, so that a shard gets no stale ones after an outage.
+  // Messages older than this are dropped, so that a shard does not receive stale ones after an
+  // outage.
   static constexpr int64_t kAgeMsMax = 10'000;
 
   // Returns false if the outbox is full.
   bool Add(std::shared_ptr<const Parcel> parcel);
-  // Drops the messages that are too old, and returns their number. No batch may be in flight.
+  // Drops the messages that are too old, and returns how many were dropped. Must not be called
+  // while a batch is in flight.
   uint64_t Expire(int64_t now_ms);
   bool empty() const { return parcels_.empty(); }
 
-  // Returns the unconfirmed batch. If there is none, builds one from the oldest messages, and
+  // Returns the unacknowledged batch. If there is none, builds one from the oldest messages, and
   // increments `head->number` for it. The outbox must not be empty.
   std::shared_ptr<const std::string> Batch(PublishHead* head);
   // Drops the current batch and its messages, and returns the number of messages.
@@ -80,10 +85,10 @@ class Outbox {
   std::deque<std::shared_ptr<const Parcel>> parcels_;
   size_t bytes_ = 0;
   std::shared_ptr<const std::string> batch_;
-  size_t batched_ = 0;  // leading parcels that are in batch_
+  size_t batched_ = 0;  // The number of parcels at the front of parcels_ that are in batch_.
 };
 
-// Sends the messages that are published on this node to one node of each other shard. Thread-safe.
+// Sends this node's published messages to one node in each other shard. Thread-safe.
 class PublishSender {
  public:
   // Create the sender before the node starts. `pubsub` must outlive it.
@@ -95,7 +100,7 @@ class PublishSender {
  private:
   struct Target {
     Outbox outbox;
-    uint64_t node = 0;  // Batches go to this node for as long as it confirms them.
+    uint64_t node = 0;  // Batches go to this node for as long as it acknowledges them.
     bool sending = false;
     size_t failures = 0;   // consecutive
     int64_t retry_ms = 0;  // earliest time of the next attempt
@@ -125,8 +130,8 @@ class PublishSender {
   ServiceThread thread_;
 };
 
-// Delivers the messages of other shards to this node's clients, and passes them on to the other
-// members. Transport's thread only.
+// Delivers messages from other shards to this node's clients, and forwards them to the other
+// members of this shard. Used only on the transport's thread.
 class PublishReceiver {
  public:
   // Create the receiver before the transport starts. `pubsub` must outlive it.
@@ -134,15 +139,16 @@ class PublishReceiver {
 
  private:
   Result<std::string> OnBatch(std::string_view request);
-  // Records the batch's number. Returns false if this batch or a later one of the same sender has
-  // already arrived.
+  // Records the batch's number. Returns false if this batch, or a later one from the same sender,
+  // has already arrived.
   bool IsNew(const PublishHead& head);
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
 
   const LocalShard local_;
   pubsub::Pubsub& pubsub_;
-  std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;  // by shard and node
-  std::map<Address, int64_t> skipped_until_ms_;               // unreachable members
+  // The head of the latest batch from each sender, keyed by shard and node.
+  std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;
+  std::map<Address, int64_t> skipped_until_ms_;  // When to try each unreachable member again.
 };
 
 }  // namespace kiwi::shards

@@ -27,15 +27,16 @@ namespace {
 // - Method::kSharedCopy takes a SharedCopy, and replies with the shard's resulting version. A copy
 //   of version 0 only asks for the version.
 struct SharedChangeReply {
-  std::string reply;     // Empty if the change was skipped because its user has changed.
-  uint64_t version = 0;  // the first shard's version afterwards
+  std::string reply;  // Empty if the change was skipped because the client's ACL user has changed.
+  uint64_t version = 0;  // The version on shard 1 after the change.
 
   static auto Fields(auto& r) { return std::tie(r.reply, r.version); }
 };
 
 // --- ChangeForwarder ---
 
-// Limit for each wait for other shards or for this node's copy. It is long enough for an election.
+// The timeout for each wait until other shards, or this node, have applied a change. It is long
+// enough for an election.
 constexpr int64_t kWaitMs = 4000;
 constexpr int64_t kQuestionTimeoutMs = 1000;
 constexpr int64_t kQuestionPauseMsMax = 50;
@@ -50,8 +51,8 @@ commands::SharedOutcome FailedChange(std::string_view error) {
 }  // namespace
 
 commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& change) {
-  // A change that gets no reply has an unknown outcome, so it is sent only to a leader that has
-  // just answered.
+  // First check that the leader of shard 1 answers. If it is down, the client then learns that
+  // nothing was changed, whereas an unanswered change would have an unknown outcome.
   if (const Status reached = AwaitFirstShard(); !reached.ok()) {
     return FailedChange(fmt::format(
         "ERR nothing was changed, because shard 1, which holds users, functions and settings, "
@@ -126,13 +127,15 @@ constexpr int64_t kDistributorTickMs = 100;
 constexpr int64_t kSyncTimeoutMs = 1000;
 constexpr int64_t kStampTimeoutMs = 1000;
 constexpr int64_t kCopyTimeoutMs = 3000;
-constexpr int64_t kCopyBytesPerMs = 1000;  // A large copy gets more time.
+// The timeout for a copy grows by 1 ms per this many bytes.
+constexpr int64_t kCopyBytesPerMs = 1000;
 constexpr int64_t kRetryPauseNs = 100'000'000;
-// A shard that is up to date is asked again, because it may lose the end of its log or be restored.
+// Even an up-to-date shard is polled at this interval, because it may lose the end of its log or be
+// restored from a backup.
 constexpr int64_t kRecheckPauseNs = 2'000'000'000;
 
-// Limits the shared state, which must fit into one request. Changes of up to kSmallChangeBytes are
-// exempt, so that users can still be deleted or restricted.
+// The size limit for the shared state, which must fit into one request. Changes of up to
+// kSmallChangeBytes are exempt, so that ACL users can still be deleted or restricted.
 constexpr size_t kStateBytesMax = 32 << 20;
 constexpr size_t kSmallChangeBytes = 1024;
 
@@ -184,7 +187,8 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
 }
 
 // Logs a newer copy of the shared state, and replies with this shard's version. A shard that has
-// not checked in refuses the copy: the higher version would hide that its disks are outdated.
+// not checked in refuses the copy, because adopting the higher version would hide that its disks
+// are outdated.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
   const auto done = [this, reply](const Status& status) {
@@ -234,7 +238,8 @@ bool Distributor::RenewSnapshot() {
   return true;
 }
 
-// Sends the state to a shard that lacks it, and otherwise polls the shard's version.
+// Sends the shared state to the shard if the shard's copy is outdated. Otherwise polls the shard's
+// version.
 void Distributor::Visit(ShardId shard) {
   bool sends = false;
   {

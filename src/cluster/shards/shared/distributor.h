@@ -1,4 +1,5 @@
-// Keeps users, functions and settings equal on all shards (README.md).
+// Keeps the ACL users, functions and settings (the shared state) identical on all shards
+// (README.md).
 #pragma once
 
 #include <cstdint>
@@ -15,8 +16,8 @@
 
 namespace kiwi::shards {
 
-// Sends the changes that this node's clients make to users, functions or settings to shard 1, and
-// waits until all shards have them. Thread-safe; runs on its callers' threads.
+// When a client of this node changes ACL users, functions or settings, this class forwards the
+// change to shard 1 and waits until all shards have it. Thread-safe; runs on the caller's thread.
 class ChangeForwarder final : public commands::SharedView {
  public:
   explicit ChangeForwarder(const LocalShard& local) : local_(local) {}
@@ -26,8 +27,8 @@ class ChangeForwarder final : public commands::SharedView {
 
  private:
   Status AwaitFirstShard();
-  // Waits until all shards have the version. Returns the names of those that still lack it, or an
-  // empty string.
+  // Waits until all shards have this version of the shared state. Returns the names of the shards
+  // that still lack it, or an empty string.
   std::string AwaitShards(uint64_t version);
   bool AwaitOwnNode(uint64_t version);
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
@@ -35,8 +36,8 @@ class ChangeForwarder final : public commands::SharedView {
   const LocalShard local_;
 };
 
-// On the first shard's leader, logs the changes of the shared state, and sends copies to all other
-// shards. On their leaders, logs those copies. Thread-safe.
+// On the leader of shard 1, logs changes to the shared state, and sends copies of that state to all
+// other shards. On the other shards' leaders, logs the copies that arrive. Thread-safe.
 class Distributor {
  public:
   // Create before the node starts.
@@ -47,11 +48,13 @@ class Distributor {
 
  private:
   struct Peer {
-    std::optional<uint64_t> version;  // The shard's version; nullopt if the last call failed.
-    uint64_t confirmed = 0;           // The version in the last successful call.
-    int64_t next_call_ns = 0;         // A shard that lacks a version may be called earlier.
+    // The shard's shared state version, or nullopt if the last call failed.
+    std::optional<uint64_t> version;
+    uint64_t confirmed = 0;  // The version returned by the last successful call.
+    // When the next poll is due. An outdated shard may be sent a copy before then.
+    int64_t next_call_ns = 0;
     bool calling = false;
-    bool failing = false;  // A warning was logged.
+    bool failing = false;  // True once a warning about failing calls has been logged.
   };
 
   // The users, functions and settings of shard 1, encoded as the request that is sent to the other

@@ -1,5 +1,5 @@
-// The sandbox's global functions, the same as Valkey's. None of them loads files or bytecode,
-// changes environments, reveals addresses, or can catch the termination of a script.
+// The sandbox's global functions, which are the same as in Valkey. None of them can load files or
+// bytecode, change environments, reveal addresses, or keep a script from being stopped.
 #include <cstdio>
 #include <cstring>
 #include <string>
@@ -66,7 +66,9 @@ int GetMetatable(lua_State* L) {
     lua_pushnil(L);
     return 1;
   }
-  luaL_getmetafield(L, 1, "__metatable");  // Without the field, the metatable stays on top.
+  // Pushes the metatable's __metatable field, if any. Otherwise the metatable itself stays on top
+  // of the stack.
+  luaL_getmetafield(L, 1, "__metatable");
   return 1;
 }
 
@@ -89,7 +91,8 @@ int SetMetatable(lua_State* L) {
   return 1;
 }
 
-// Implements unpack. Lua's own version overflows when it computes the length of a huge range.
+// Implements unpack. Lua's own version has an integer overflow when it computes the length of a
+// huge range.
 int Unpack(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   const int first = luaL_optint(L, 2, 1);
@@ -105,9 +108,9 @@ int Unpack(lua_State* L) {
 
 // --- conversion to text ---
 
-// Returns the number that tostring shows for the object at index 1, in place of its address.
-// Objects are numbered in the order of first use and then kept alive, so the numbers reveal neither
-// addresses nor garbage collections.
+// Returns the serial number that tostring shows instead of an address, for the object at stack
+// index 1. Objects are numbered in order of first use and then kept alive, so the numbers reveal
+// neither addresses nor garbage collections.
 lua_Integer NumberOfObject(lua_State* L) {
   constexpr int kCountAt = 1;
   PushSlot(L, kObjectNumbers);
@@ -164,22 +167,22 @@ int ToNumber(lua_State* L) {
 
 // --- chunks ---
 
-// Returns the two values with which load and loadstring fail: nil, and the error that is on top of
-// the stack.
+// Produces the failure result of load and loadstring: nil, followed by the error message that is on
+// top of the stack.
 int LoadFailure(lua_State* L) {
   lua_pushnil(L);
   lua_insert(L, -2);
   return 2;
 }
 
-// Compiles `text` for load and loadstring. Stops the collector meanwhile, because it could free
-// strings that the parser still uses (CVE-2025-49844).
+// Compiles `text` for load and loadstring. The garbage collector is stopped during compilation,
+// because it could free strings that the parser still uses (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
   // Also charge for the heap's size: restarting the collector makes it take a step, which may
   // traverse a huge table.
   Charge(L, CompileWork(text) + static_cast<int64_t>(HeapOf(L).used / 64));
-  // Truncate the chunk's name, because Lua scans all of it for each error message but shows only
-  // its start.
+  // Truncate the chunk name. Lua scans the whole name for each error message, although it shows
+  // only the beginning.
   constexpr size_t kNameBytesMax = 256;
   const std::string short_name(name, strnlen(name, kNameBytesMax));
   lua_gc(L, LUA_GCSTOP, 0);
@@ -267,7 +270,8 @@ int CollectGarbage(lua_State* L) {
   return 1;
 }
 
-// Pushes `pairs`. Its upvalue is the global `next`, so that `pairs(t) == next` holds, as in Lua.
+// Pushes the function `pairs`, with the global `next` as its upvalue. This makes `pairs(t) == next`
+// hold, as in standard Lua.
 void PushPairs(lua_State* L) {
   PushSlot(L, kGlobals);
   lua_getfield(L, -1, "next");
@@ -291,7 +295,7 @@ constexpr Member kMembers[] = {
     {"xpcall", PushFunction<ProtectedCallWithHandler>},
     {"collectgarbage", PushFunction<CollectGarbage>},
     {"gcinfo", PushFunction<CountMemory>},
-    // Lua's own functions.
+    // These functions come unchanged from Lua's standard library.
     {"assert", [](lua_State* L) { PushStandard(L, "_G", "assert"); }},
     {"error", [](lua_State* L) { PushStandard(L, "_G", "error"); }},
     {"ipairs", [](lua_State* L) { PushStandard(L, "_G", "ipairs"); }},

@@ -1,4 +1,4 @@
-// The module `bit`: operations on 32 bits.
+// The Lua module `bit`: bitwise operations on 32-bit integers.
 #include <algorithm>
 #include <bit>
 
@@ -8,8 +8,8 @@ namespace kiwi::lua {
 namespace {
 
 // Returns the argument modulo 2^32. A fraction is rounded to the nearest integer, with ties to
-// even. The addition moves the integer part to the low bits of the mantissa. Beyond 2^51 the result
-// is meaningless, but it is the same as in Redis.
+// even. Adding 0x1.8p52 moves the integer part to the low bits of the mantissa. Beyond 2^51 the
+// result is meaningless, but it is the same as in Redis.
 uint32_t Bits(lua_State* L, int argument) {
   const double shifted = CanonicalNumber(luaL_checknumber(L, argument) + 0x1.8p52);
   return static_cast<uint32_t>(std::bit_cast<uint64_t>(shifted));

@@ -76,7 +76,7 @@ std::string ParseLibraryHead(std::string_view text, std::string* name) {
   if (end == std::string_view::npos) return "ERR Invalid library metadata";
   std::vector<std::string> words;
   if (!SplitArgs(text.substr(2, end - 2), &words)) return "ERR Invalid library metadata";
-  // The engine must follow "#!" directly, so "#! name=x" has none.
+  // The engine name must directly follow "#!", so "#! name=x" names no engine.
   std::string engine = words.empty() || text[2] == ' ' ? "" : words[0];
   bool named = false;
   for (size_t i = engine.empty() ? 0 : 1; i < words.size(); ++i) {

@@ -1,4 +1,4 @@
-// The flags and the header line (#!lua …) of scripts and function libraries.
+// Parses the header line (#!lua ...) and the flags of scripts and function libraries.
 #pragma once
 
 #include <cstdint>
@@ -24,19 +24,20 @@ std::optional<uint32_t> ParseFlag(std::string_view name);
 // The names of the flags that are set, in Redis's order.
 std::vector<std::string_view> FlagNames(uint32_t flags);
 
-// A function of a library.
+// A function registered by a library.
 struct Function {
   std::string name;
   std::optional<std::string> description;
   uint32_t flags = 0;
 };
 
-// Reads the first line of a script (#!lua flags=…). Returns the error, or an empty string.
+// Parses a script's header line (#!lua flags=...). Returns an error message, or an empty string on
+// success.
 std::string ParseScriptHead(std::string_view text, uint32_t* flags);
-// Reads the first line of a library (#!lua name=…). Returns the error, or an empty string.
+// Parses a library's header line (#!lua name=...). Returns an error message, or an empty string on
+// success.
 std::string ParseLibraryHead(std::string_view text, std::string* name);
-// Returns true for a valid name of a library or function: one or more letters, digits and
-// underscores.
+// Returns true for a valid library or function name: one or more letters, digits or underscores.
 bool IsName(std::string_view name);
 
 }  // namespace kiwi::lua

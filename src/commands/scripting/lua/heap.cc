@@ -32,16 +32,16 @@ constexpr size_t kKeptBytes = 4 << 20;
 constexpr size_t kStep = 16;
 constexpr size_t kSmallMax = 1024;
 
-// In fuzz builds, a gap after each block exposes overflows. Other builds have none, since nodes
-// must agree on layout.
+// In fuzz builds, a gap after each block exposes buffer overflows. Other builds leave no gap,
+// because all nodes must have the same heap layout.
 #ifdef KIWI_HEAP_REDZONES
 constexpr size_t kRedzoneBytes = 16;
 #else
 constexpr size_t kRedzoneBytes = 0;
 #endif
 
-// Returns the size class. Classes are 16 bytes apart up to 1 KiB; above that, there are four for
-// each doubling.
+// Returns the size class for an allocation of `size` bytes. Classes are 16 bytes apart up to 1 KiB.
+// Above that, there are four classes for each power of two.
 size_t ClassOf(size_t size) {
   size += kRedzoneBytes;
   if (size <= kSmallMax) return (size + kStep - 1) / kStep;
@@ -55,8 +55,8 @@ size_t SizeOf(size_t size_class) {
   return (5 + step % 4) << (8 + step / 4);
 }
 
-// Makes the first `size` bytes of a block accessible, and lets AddressSanitizer report any access
-// to the rest of its `bytes`.
+// For AddressSanitizer: unpoisons the first `size` bytes of a block that is `bytes` long, and
+// poisons the rest.
 void* Expose(void* block, size_t size, size_t bytes) {
   ASAN_POISON_MEMORY_REGION(block, bytes);
   ASAN_UNPOISON_MEMORY_REGION(block, size);
@@ -75,17 +75,17 @@ void* Scribble(void* block, size_t size) {
   return block;
 }
 
-// Reserves kRangeBytes of address space, at `hint` if that is free. Returns null if there is no
-// room anywhere.
+// Reserves kRangeBytes of address space, preferably at the address `hint`. Returns null if there is
+// no room anywhere.
 char* MapInaccessible(uintptr_t hint) {
   void* const range = mmap(reinterpret_cast<void*>(hint), kRangeBytes, PROT_NONE,
                            MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
   return range == MAP_FAILED ? nullptr : static_cast<char*>(range);
 }
 
-// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry passes an
-// aligned hint that is either low or below the address that the kernel just returned, so the hint
-// is always within the address space.
+// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. If the kernel returns
+// an unaligned address, retries with a random aligned hint. The hint is either a low address or
+// below the one just returned, so it is always within the address space.
 char* MapAligned() {
   constexpr int kTriesMax = 10'000;  // ThreadSanitizer allows only about 1% of the addresses.
   // The lowest ranges are always candidates, because Valgrind maps from address 0 upward.
@@ -110,7 +110,9 @@ void* HeapState::Take(size_t size) {
   const size_t bytes = SizeOf(size_class);
   budget -= 4 + static_cast<int64_t>(bytes >> 6);
   if (budget < 0 && bytes > kSmallMax) [[unlikely]]
-    return nullptr;  // Fail now: the next budget check by the hook may be far off.
+    // Fail a large allocation at once, because the count hook may not check the budget again for a
+    // long time.
+    return nullptr;
   if (void* const block = free[size_class]; block != nullptr) {
     ASAN_UNPOISON_MEMORY_REGION(block, sizeof(void*));
     std::memcpy(&free[size_class], block, sizeof(void*));

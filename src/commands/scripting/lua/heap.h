@@ -1,11 +1,11 @@
-// The memory of one interpreter: a single address range that holds everything that Lua allocates,
-// and the allocator's own state. A copy of the range (an image) therefore captures the whole
-// interpreter, and restoring the image undoes whatever a script has done.
+// The memory of one interpreter: a single address range that holds all of Lua's allocations and the
+// allocator's own state. A copy of the range (an image) therefore captures the whole interpreter,
+// and restoring the image undoes whatever a script has done.
 //
 // The same sequence of allocations gives the same layout, so all nodes agree on when a script runs
 // out of memory. The range lies at a random address whose low 32 bits are always the same. Lua
-// hashes only those bits of a pointer, so nodes also agree on the order of a table whose keys are
-// tables.
+// hashes only those bits of a pointer, so nodes also agree on the iteration order of a table that
+// uses other tables as keys.
 #pragma once
 
 #include <array>
@@ -46,7 +46,8 @@ struct HeapState {
 // Owns the address range of one interpreter. Not thread-safe.
 class Heap {
  public:
-  static constexpr size_t kBytes = size_t{256} << 20;  // per script; equal on all nodes
+  // memory limit per script; must be the same on all nodes
+  static constexpr size_t kBytes = size_t{256} << 20;
 
   // Reserves the range, with inaccessible pages on both sides.
   Heap();
@@ -57,8 +58,7 @@ class Heap {
   bool valid() const { return state_ != nullptr; }  // false if the mapping failed
   HeapState& state() { return *state_; }
 
-  // Returns the peak use of the range so far. Restore resets it to the value that was saved in the
-  // image.
+  // Returns the heap's peak usage so far. Restore resets the peak to the value saved in the image.
   size_t peak_bytes() const;
 
   std::string TakeImage() const;

@@ -24,7 +24,7 @@ class Host {
   // this node would diverge from the others.
   virtual bool Call(Args args, int resp_version, std::string* reply,
                     int64_t* work_left) noexcept = 0;
-  // Returns whether the user may run the command, or nullopt if it is unknown.
+  // Returns whether the ACL user may run the command, or nullopt if the command is unknown.
   virtual std::optional<bool> MayCall(Args args) = 0;
   // Implements redis.log. `level` is 0 for debug, 1 for verbose, 2 for notice and 3 for warning.
   virtual void Log(int level, std::string_view text) = 0;

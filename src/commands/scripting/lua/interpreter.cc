@@ -15,7 +15,8 @@ constexpr int kHooksBetweenPolls = 8;
 
 constexpr size_t kParsedWithoutCollector = 8 << 10;
 
-// The collector first runs at this heap size, so small scripts never pay for it.
+// The garbage collector does not run until the heap reaches this size, so small scripts never pay
+// for a collection.
 constexpr size_t kFirstCollectionBytes = 256 << 10;
 
 // Runs a collection. The next one starts when memory use has doubled and exceeds
@@ -27,8 +28,8 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
-// Thrown by RaiseStop. Lua's protected calls catch it like a Lua error, so their callers use
-// PassStop to rethrow it.
+// Thrown by RaiseStop to end a script. Lua's protected calls catch this exception like any Lua
+// error, so code that makes a protected call must rethrow it with PassStop.
 struct StopException {};
 
 // Strips the #! line, but keeps its line break so that line numbers stay correct.
@@ -55,7 +56,8 @@ void SetErrorField(lua_State* L, const char* name) {
   lua_rawset(L, 1);
 }
 
-// Adds the source location to an error. A string becomes a table {err, source, line}.
+// The error handler, which adds the source location to an error. A string error is converted to a
+// table {err, source, line}.
 int OnError(lua_State* L) {
   lua_Debug place;
   bool known = lua_getstack(L, 1, &place) != 0 && lua_getinfo(L, "Sl", &place) != 0;
@@ -149,8 +151,8 @@ bool RunProtected(lua_State* L, Task task) {
   }
 }
 
-// Selects the globals that a library sees: a restricted set while it loads, and all of them
-// afterwards.
+// Selects the table of globals that a library sees: a restricted set while the library is loading,
+// and the full set afterwards.
 void ChooseGlobals(lua_State* L, Slot globals) {
   PushSlot(L, kGlobalsMeta);
   PushSlot(L, globals);
@@ -163,8 +165,8 @@ void ChooseGlobals(lua_State* L, Slot globals) {
 void RaiseStop(lua_State* L) {
   HeapState& heap = HeapOf(L);
   if (heap.stop == Stop::kNone) heap.stop = Stop::kBudget;
-  // Throws a C++ exception, because a Lua error would first run the script's xpcall handler with
-  // hooks disabled.
+  // Throw a C++ exception rather than a Lua error. A Lua error would first run the script's xpcall
+  // handler, with hooks disabled.
   throw StopException();
 }
 
@@ -176,8 +178,8 @@ void Charge(lua_State* L, int64_t work) {
 }
 
 int64_t CompileWork(std::string_view text) {
-  // Compiling is quadratic in the count of these keywords: for each, Lua may walk the jump list of
-  // all earlier ones.
+  // Compile time is quadratic in the number of these keywords, because for each one Lua may walk
+  // the jump list of all earlier ones.
   constexpr std::string_view kJumps[] = {"and", "or", "elseif", "break"};
   const auto is_letter = [](char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; };
   int64_t jumps = 0;
@@ -205,8 +207,8 @@ Interpreter::Interpreter() {
   heap.run = &run;
   lua_State* const L = lua_newstate(HeapState::Allocate, &heap);
   if (L == nullptr) return;
-  // Lua exits the process on an error in a suspended coroutine, such as a failed stack growth. Stop
-  // the script instead.
+  // By default, Lua exits the process on an error in a suspended coroutine, such as a failure to
+  // grow its stack. Stop only the script instead.
   lua_atpanic(L, [](lua_State* failed) -> int { RaiseStop(failed); });
   if (!RunProtected(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
   lua_sethook(L, OnHook, LUA_MASKCOUNT, kHookInstructions);
@@ -225,7 +227,8 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   heap_.Restore(fresh_);
   HeapState& heap = heap_.state();
   heap.budget = kLoadBudget;
-  // Changing the seed is safe, because it affects only long strings and the fresh image has none.
+  // Changing the hash seed is safe here: it affects only long strings, and the fresh image contains
+  // none.
   heap.hash_seed = program.hash_seed;
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
@@ -233,8 +236,9 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   const std::string_view text = WithoutHead(program.text);
   const bool finished = RunProtected(L_, [&](lua_State* L) {
     MakeNamed(L, text);
-    // Stop the collector while parsing (see LoadText in base_lib.cc), unless the text is too short
-    // to trigger it.
+    // Stop the garbage collector while parsing, because it could free strings that the parser still
+    // uses (see LoadText in base_lib.cc). A short text cannot trigger a collection, so it needs no
+    // such precaution.
     const bool may_collect = text.size() > kParsedWithoutCollector;
     if (may_collect) lua_gc(L, LUA_GCSTOP, 0);
     const char* const name = program.library ? "@user_function" : "@user_script";

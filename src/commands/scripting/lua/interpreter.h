@@ -24,12 +24,14 @@ struct lua_State;
 
 namespace kiwi::lua {
 
-// A script or a function library. The views must stay valid during the call.
+// A script or a function library. The string views must stay valid while the program is loaded or
+// called.
 struct Program {
-  uint64_t id = 0;        // unique for this text within the process
-  std::string_view text;  // with its first line (#!lua …), if it has one
-  bool library = false;   // a library's functions are called by name
-  // Seeds the hash of long strings, and so their order in tables. Equal on all nodes.
+  uint64_t id = 0;        // identifies `text`; unique within the process
+  std::string_view text;  // includes the #!lua header line, if there is one
+  bool library = false;   // true for a function library, false for a script
+  // The seed for hashing long strings, which determines their order in tables. Must be the same on
+  // all nodes.
   uint64_t hash_seed = 0;
 };
 
@@ -65,8 +67,9 @@ class Interpreter {
   Interpreter(const Interpreter&) = delete;
   Interpreter& operator=(const Interpreter&) = delete;
 
-  // Compiles a program, and runs it if it is a library. Returns the error, or an empty string. Sets
-  // *work, if given, to the work done, which is the same on all nodes.
+  // Compiles a program. If it is a library, also runs its body to register the functions. Returns
+  // an error message, or an empty string on success. If `work` is not null, sets *work to the work
+  // done, which is the same on all nodes.
   std::string Load(const Program& program, std::vector<Function>* functions = nullptr,
                    int64_t* work = nullptr);
 
@@ -74,7 +77,7 @@ class Interpreter {
   CallResult Call(const Program& program, const ScriptCall& call, Host& host,
                   resp::ReplyWriter& reply);
 
-  // The memory that the cached images of compiled programs take.
+  // Returns the memory used by the cached heap images of compiled programs.
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
@@ -100,8 +103,8 @@ class Interpreter {
 
 // --- leases ---
 
-// Creates the interpreter that all applied calls share. Call it before applying anything. Fails if
-// there is no address space for it.
+// Creates the shared interpreter that runs scripts applied from the log. Call this before applying
+// any entry. Fails if there is not enough address space.
 Status ReserveApplyInterpreter();
 
 class InterpreterLease {

@@ -17,7 +17,8 @@ namespace {
 // A table whose metatable has this field is encoded as an array, even if it is empty.
 constexpr char kArrayMark[] = "__is_cjson_array";
 
-// Stored in the interpreter's memory, as an upvalue of all functions.
+// The cjson settings. They are stored in the interpreter's heap, as an upvalue of every cjson
+// function.
 struct Options {
   bool sparse_convert = false;
   int sparse_ratio = 2;

@@ -1,7 +1,7 @@
-// The library `math` and the operator ^. In the C library, the last bit of powers, logarithms and
-// trigonometric functions depends on the library's version and on the processor, so nodes could
-// diverge. MPFR computes them instead, correctly rounded. The other functions are exact everywhere,
-// so Lua's own are used.
+// The library `math` and the operator ^. With the C library, the last bit of powers, logarithms and
+// trigonometric functions depends on the library version and the processor, so nodes could diverge.
+// Kiwi therefore computes these with MPFR, which rounds correctly. The remaining math functions are
+// exact on every platform, so Lua's own versions are used.
 #include <mpfr.h>
 
 #include <cmath>
@@ -63,8 +63,8 @@ bool MultiplyExactly(double* product, double factor) {
   return std::abs(*product) > kMagnitudeMin && std::fma(before, factor, -*product) == 0;
 }
 
-// Computes a power without MPFR if that takes at most one rounding, as for x^2, 2^40 and 10^-3.
-// Otherwise returns nullopt.
+// Computes a power without MPFR when at most one operation needs rounding, as for x^2, 2^40 and
+// 10^-3. Otherwise returns nullopt.
 std::optional<double> QuickPower(double base, double exponent) {
   if (exponent == 2) return base * base;
   if (exponent == 0.5 && base > 0) return std::sqrt(base);
@@ -84,8 +84,8 @@ int RoundedPower(lua_State* L) {
   return 1;
 }
 
-// Implements math.fmod. Charges for the difference of the exponents, because the C library takes
-// that many steps.
+// Implements math.fmod. The C library takes as many steps as the operands' binary exponents differ,
+// so the script is charged for that difference.
 int Remainder(lua_State* L) {
   const double dividend = luaL_checknumber(L, 1);
   const double divisor = luaL_checknumber(L, 2);

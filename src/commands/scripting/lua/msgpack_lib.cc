@@ -1,5 +1,5 @@
-// The module `cmsgpack` (MessagePack). Integers use the shortest form, and floats use four bytes if
-// that is exact. A table with the keys 1 to n is an array.
+// The module `cmsgpack` (MessagePack). Integers are packed in their shortest form, and floats in
+// four bytes if no precision is lost. A table with the keys 1 to n is packed as an array.
 #include <bit>
 #include <cmath>
 #include <cstring>
@@ -85,7 +85,8 @@ void AppendString(std::string* out, std::string_view text) {
   out->append(text);
 }
 
-// Returns the number of entries. Sets *array if the keys are 1 to that number.
+// Returns the number of entries, n, in the table. Sets *array to true if the keys are exactly 1 to
+// n.
 size_t CountEntries(lua_State* L, bool* array) {
   size_t count = 0;
   double highest = 0;

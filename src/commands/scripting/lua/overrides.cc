@@ -29,7 +29,8 @@ RunningState::~RunningState() { t_running = outer_; }
 
 namespace overrides {
 
-// The layouts of TValue, Node, Table and TString in Lua's lobject.h, which Debian does not install.
+// Mirrors of TValue, Node, Table and TString from Lua's lobject.h. They are repeated here because
+// Debian does not install that header.
 struct Value {
   lua_Number number;
   int type;
@@ -58,7 +59,7 @@ struct String {
 
   char* bytes() { return reinterpret_cast<char*>(this + 1); }
 };
-// The layouts of the first members of global_State and lua_State.
+// Mirrors of the leading members of Lua's global_State and lua_State.
 struct Global {
   String** buckets;
   uint32_t string_count;
@@ -75,9 +76,9 @@ struct State {
   Global* global;
   void* call_and_stack[6];
   int stack_size, call_count;
-  uint16_t c_calls;  // also counts the nesting of the parser
+  uint16_t c_calls;  // depth of nested C calls, including the parser's recursion
 };
-// The layout of the first members of LexState.
+// A mirror of the leading members of Lua's LexState.
 struct Lexer {
   void* position_and_tokens[7];
   lua_State* state;
@@ -149,8 +150,8 @@ namespace {
 
 const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
 
-// Returns the heap of `L`. Returns null if `L` is null, or is the interpreter that holds Lua's own
-// libraries (sandbox.cc), which has no budget.
+// Returns the heap of `L`. Returns null if `L` is null, or if it is the helper interpreter that
+// holds Lua's standard libraries (sandbox.cc) and has no budget.
 HeapState* FindHeap(lua_State* L) {
   if (L == nullptr) return nullptr;
   const Global& global = *StateOf(L).global;
@@ -207,8 +208,8 @@ int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
 
 size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
 
-// Calls kSet. If that rehashes the table, charges for the array part, which every rehash scans in
-// full.
+// Calls kSet to insert a key. If the insertion rehashes the table, charges the script for the
+// table's array part, which every rehash scans in full.
 template <auto kSet, typename Key>
 Value* SetAndCharge(lua_State* L, Table* table, Key key) {
   const Node* const nodes = table->nodes;
@@ -272,9 +273,9 @@ Value* SetAt(lua_State* L, Table* table, int index) {
   return SetAndCharge<LuaSetAt>(L, table, index);
 }
 
-// Wraps the operator #. Beyond the array part, Lua finds the length by doubling an index until it
-// hits nil. If the index would overflow, Lua scans the table from 1 instead. This function detects
-// that case and charges for the scan.
+// Wraps the length operator #. Beyond a table's array part, Lua finds the length by doubling an
+// index until it reaches a nil value. If the index would overflow, Lua scans the table linearly
+// from 1 instead. This function detects that case and charges for the scan.
 int Length(Table* table) {
   const int length = LuaLength(table);
   if (length < table->array_size || table->log2_node_count == 0) return length;
@@ -288,29 +289,29 @@ int Length(Table* table) {
   return length;
 }
 
-// Charges for capturing a local: Lua searches the open upvalues from the top of the stack down to
-// that local.
+// Charges for capturing a local variable in a closure. Lua has to search the open upvalues from the
+// top of the stack down to that variable.
 void* Capture(lua_State* L, Value* local) {
   Owe(L, ValuesFrom(L, local) / 4);
   return LuaCapture(L, local);
 }
 
-// Charges each token by nesting depth, because the parser searches all enclosing functions for each
-// name.
+// Charges for each token in proportion to the nesting depth, because the parser searches all
+// enclosing functions for each name.
 void ReadToken(Lexer* lexer) {
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
 }
 
-// Replaces Lua's bytecode loader, because bytecode can forge any value. Passes the input to the
-// source parser instead, which rejects its first byte.
+// Replaces Lua's bytecode loader, because crafted bytecode can forge any value. The input goes to
+// the source parser instead, which fails at the first byte.
 void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
   return LuaParse(L, input, buffer, name);
 }
 
 // Looks up a metamethod. Charges for each lookup, because one instruction may follow a chain of a
-// hundred metatables. Also disables weak tables by hiding __mode, because they would reveal when
-// the collector has run.
+// hundred metatables. Also hides __mode to disable weak tables, which would reveal when the garbage
+// collector has run.
 const Value* Metafield(Table* metatable, int event, void* name) {
   constexpr int kModeEvent = 3;  // TM_MODE
   if (event == kModeEvent) return nullptr;
@@ -333,8 +334,8 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   }
   Pay(L, static_cast<int64_t>(passed + size / 32));
   if (string != nullptr) {
-    // A string that has the previous cycle's white is dead but not yet freed. Flip its color to
-    // revive it.
+    // If the string is marked with the previous collection cycle's white, it is garbage that has
+    // not been freed yet. Flip its color to revive it.
     if ((string->marks & ~global.current_white & kWhites) != 0) string->marks ^= kWhites;
     return string;
   }
@@ -361,22 +362,22 @@ void Throw(lua_State* L, int status) {
   LuaThrow(L, status);
 }
 
-// Each coroutine has its own instruction counter, and may end before its first hook call. So it
-// pays for one hook interval in advance when it starts.
+// Each coroutine has its own instruction counter, and may finish before the count hook first runs.
+// A coroutine is therefore charged one full hook interval when it starts.
 int Resume(lua_State* L, int arguments) {
   Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions);
   return PassStop(L, LuaResume(L, arguments));
 }
 
-// Charges the loops of Lua's table library, such as sort, insert and concat, which read elements
-// with lua_rawgeti.
+// Wraps lua_rawgeti to charge for each element read. This meters the loops in Lua's table library,
+// such as sort, insert and concat.
 void GetElement(lua_State* L, int table, int index) {
   Pay(L, 2);
   LuaGetElement(L, table, index);
 }
 
-// Replaces strcoll: compares as in the C locale, and charges for the common prefix. Lua calls it
-// once for each NUL-separated part of its strings.
+// Replaces strcoll. Compares as in the C locale, and charges for the length of the common prefix.
+// When strings contain NULs, Lua calls this once for each NUL-separated part.
 int Compare(const char* left, const char* right) {
   size_t equal = 0;
   while (left[equal] != 0 && left[equal] == right[equal]) ++equal;
@@ -389,16 +390,16 @@ int ParseNumber(const char* text, lua_Number* number) {
   return LuaParseNumber(text, number);
 }
 
-// Charges functions that return many values, such as unpack or string.byte, when they reserve stack
-// space.
+// Reserves stack space and charges for it. This meters functions that return many values, such as
+// unpack and string.byte.
 int ReserveStack(lua_State* L, int values) {
   const int reserved = LuaReserveStack(L, values);
   if (reserved != 0) ChargeValues(L, values);
   return reserved;
 }
 
-// Call and Return charge for the values that they pass, because a single instruction can copy all
-// of `...`.
+// The Call and Return wrappers charge for the number of values passed, because a single instruction
+// can copy an entire vararg list (`...`).
 int Call(lua_State* L, Value* function, int results) {
   ChargeValues(L, ValuesFrom(L, function));
   return LuaCall(L, function, results);

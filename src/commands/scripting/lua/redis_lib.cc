@@ -1,5 +1,5 @@
-// Defines the table `redis`, also named `server`, through which scripts call commands and libraries
-// register their functions.
+// Defines the table `redis`, also named `server`. Scripts use it to call commands, and libraries
+// use it to register their functions.
 #include <array>
 #include <cmath>
 #include <string>
@@ -166,7 +166,7 @@ int Log(lua_State* L) {
   if (!lua_isnumber(L, 1)) RaiseError(L, "ERR First argument must be a number (log level).");
   const lua_Number level = lua_tonumber(L, 1);
   if (!(level >= 0 && level <= 3)) RaiseError(L, "ERR Invalid log level.");
-  // Log lines are charged heavily, so that a loop cannot fill the disk.
+  // Charge heavily for log lines, so that a script that logs in a loop cannot fill the disk.
   constexpr int64_t kLineWork = 2000;
   constexpr int64_t kByteWork = 16;
   Charge(L, kLineWork);

@@ -9,7 +9,7 @@
 namespace kiwi::lua {
 namespace {
 
-// The work of converting one value, in either direction.
+// The work charged for converting one value between RESP and Lua, in either direction.
 constexpr int64_t kValueWork = 12;
 
 class ReplyReader {
@@ -158,9 +158,9 @@ class ValueWriter {
     if (type == LUA_TSTRING) CountBytes(lua_objlen(L_, -1));
     return true;
   }
-  // Charges for one value of `bytes`, and stops the script if the reply exceeds the heap's size.
-  // That can happen because a table may refer to one value many times. The count ignores the
-  // client's RESP version, so that all nodes agree.
+  // Charges for writing one value of `bytes` bytes, and stops the script if the reply grows larger
+  // than the Lua heap. A reply can grow that large because a table may refer to the same value many
+  // times. The byte count ignores the client's RESP version, so that all nodes agree on it.
   void CountBytes(size_t bytes) {
     constexpr size_t kValueBytes = 8;
     Charge(L_, kValueWork + static_cast<int64_t>(bytes / 16));
@@ -222,8 +222,8 @@ void ValueWriter::Write() {
   lua_pop(L_, 1);
 }
 
-// Writes a table that encodes a type which Lua lacks, such as {err = …}. Returns false for other
-// tables.
+// If the table stands for a RESP type that Lua lacks, as {err = ...} does, writes that reply and
+// returns true. Returns false for an ordinary table.
 bool ValueWriter::SpecialTable() {
   if (Has("err", LUA_TSTRING)) {
     reply_.Error(UpToNul(StringAt(L_, -1)));
@@ -275,8 +275,8 @@ void ValueWriter::Entries(bool with_values) {
   }
 }
 
-// Writes the table on top of the stack: as a special type if it encodes one, or else as an array up
-// to its first nil.
+// Writes the table on top of the stack. Unless it is a special table such as {err = ...}, it is
+// written as an array that ends before the first nil.
 void ValueWriter::Table() {
   if (SpecialTable()) return;
   int count = 0;

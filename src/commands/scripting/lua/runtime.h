@@ -20,10 +20,10 @@ struct lua_State;
 
 namespace kiwi::lua {
 
-// The number of VM instructions between two calls of the hook that charges for them.
+// The count hook, which charges the script's budget, runs once per this many VM instructions.
 inline constexpr int kHookInstructions = 1000;
 
-// The work of printing one number.
+// The work charged for converting one number to text.
 inline constexpr int64_t kNumberTextWork = 40;
 
 // The state of one script call, or of loading one library.
@@ -31,7 +31,7 @@ struct Run {
   Host* host = nullptr;
   uint64_t random_state = 0;                   // math.random uses the low 48 bits
   int resp_version = 2;                        // for the replies that the script sees
-  std::vector<Function>* registers = nullptr;  // set while a library is loading
+  std::vector<Function>* registers = nullptr;  // collects a library's functions while it is loading
   uint32_t hooks = 0;                          // number of times that the count hook has run
   size_t held_bytes = 0;                       // total size of all HeldBuffers
 };
@@ -67,10 +67,10 @@ class HeldBuffer {
 void Charge(lua_State* L, int64_t work);
 // Returns an upper bound for the work of compiling the text.
 int64_t CompileWork(std::string_view text);
-// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script has been
-// stopped, raises the stop again instead, so that scripts cannot catch it. Call this before reading
-// the stack: when Lua catches an exception that is not its own, such as a stop, it leaves an
-// uninitialized slot in place of the error.
+// Re-raises a stop that a protected call has caught, so that scripts cannot catch it. If the script
+// has not been stopped, returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer.
+// Call this before reading the stack: when Lua catches a foreign exception such as a stop, it
+// leaves an uninitialized slot in place of the error value.
 inline int PassStop(lua_State* L, int status) {
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
@@ -95,8 +95,8 @@ inline void PushString(lua_State* L, std::string_view text) {
   lua_pushlstring(L, text.data(), text.size());
 }
 
-// Replaces every NaN by one fixed NaN, because its sign and payload differ between processors. Each
-// number must pass through this function before it becomes text or bytes.
+// Replaces any NaN with one fixed NaN, because the sign and payload of a NaN differ between
+// processors. Every number must pass through this function before it is converted to text or bytes.
 inline double CanonicalNumber(double number) {
   return std::isnan(number) ? std::numeric_limits<double>::quiet_NaN() : number;
 }
@@ -131,10 +131,11 @@ int RefuseChange(lua_State* L);  // Raises the error for a write to a view.
 
 // Builds the sandbox. Globals and the fields of `redis` are created lazily.
 void MakeSandbox(lua_State* L);
-// Creates the globals and the fields of `redis` that the program's text mentions, so that they
-// become part of its cached heap image and need not be created in each call.
+// Creates in advance the globals and `redis` fields that appear in the program's text. They then
+// become part of the program's cached heap image, and need not be created again in each call.
 void MakeNamed(lua_State* L, std::string_view program);
-// Creates the globals for loading a library: only `redis`, in which an unknown field is an error.
+// Creates the globals that a library sees while it is loading. The only one is `redis` (also named
+// `server`), and reading an unknown field of it raises an error.
 void MakeLoadGlobals(lua_State* L);
 
 // A lazily created field of a table.
@@ -146,7 +147,8 @@ template <lua_CFunction kFunction>
 void PushFunction(lua_State* L) {
   lua_pushcfunction(L, kFunction);
 }
-// Creates the members that `text` mentions, in the table on top of the stack.
+// Adds to the table on top of the stack each of `members` whose name appears in `text`, or every
+// member if `all` is true.
 void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string_view text,
                       bool all = false);
 std::span<const Member> BaseMembers();   // the global functions
@@ -161,8 +163,8 @@ void OpenMsgpack(lua_State* L);
 void OpenStruct(lua_State* L);
 void OpenRedisForLoad(lua_State* L);
 
-// Looks up a function in Lua's own library "_G", "coroutine", "string", "table" or "math". Returns
-// null if there is none.
+// Looks up a function in one of Lua's standard libraries: "_G", "coroutine", "string", "table" or
+// "math". Returns null if there is no such function.
 lua_CFunction StandardFunction(std::string_view library, std::string_view name);
 void PushStandard(lua_State* L, std::string_view library, std::string_view name);
 void OpenStandard(lua_State* L, std::string_view library);  // pushes a table of all members

@@ -1,6 +1,6 @@
-// The sandbox: the globals that scripts see, in read-only tables. Every call copies the whole
-// interpreter, so globals are created lazily: when a program that mentions them is compiled, or
-// else on first access.
+// The sandbox: the globals that scripts see, in read-only tables. Every call copies the
+// interpreter's whole heap, so globals are created lazily to keep it small. A global is created
+// when its name appears in a program being compiled, or else on first access.
 #include <algorithm>
 #include <initializer_list>
 #include <map>
@@ -51,8 +51,8 @@ StandardLibrary TakeLibrary(lua_State* L) {
 const StandardLibrary& LibraryOf(std::string_view name) {
   using Libraries = std::map<std::string_view, StandardLibrary>;
   static const Libraries& libraries = *new Libraries([] {
-    // Do not charge this one-time work to the running script. That script differs between nodes, so
-    // they would diverge.
+    // Do not charge this one-time setup to the running script. A different script may trigger the
+    // setup on each node, so charging it would make the nodes diverge.
     const RunningState no_script(nullptr);
     lua_State* const L = luaL_newstate();
     KIWI_CHECK(L != nullptr, "no memory for Lua's libraries");
@@ -152,7 +152,8 @@ void PushServer(lua_State* L) {
   lua_replace(L, -2);
 }
 
-// Implements os.clock. All nodes must see the same time, so it counts the script's instructions.
+// Implements os.clock. The result must be the same on all nodes, so it is derived from the number
+// of instructions executed rather than from real time.
 int InstructionClock(lua_State* L) {
   constexpr double kSecondsPerHook = 5e-6;
   lua_pushnumber(L, RunOf(L).hooks * kSecondsPerHook);
@@ -230,7 +231,7 @@ bool MentionsAny(std::string_view text, std::initializer_list<std::string_view> 
                      [text](std::string_view name) { return Mentions(text, name); });
 }
 
-// Returns true if the program may call a function of `string` as a method.
+// Returns true if the program may call a string function with method syntax, such as s:len().
 bool MentionsMethod(std::string_view program) {
   for (size_t at = program.find(':'); at != std::string_view::npos; at = program.find(':', at)) {
     const size_t begin = ++at;
@@ -244,8 +245,9 @@ bool MentionsMethod(std::string_view program) {
 
 int RefuseChange(lua_State* L) { return luaL_error(L, "Attempt to modify a readonly table"); }
 
-// Marks a read-only view (Protect): its metatable holds the Lua registry at this index. No script
-// can reach the registry or that metatable, so no script can forge the mark.
+// The index at which the metatable of a read-only view (see Protect) stores the Lua registry, to
+// mark the table as a view. Scripts can reach neither the registry nor that metatable, so they
+// cannot forge the mark.
 constexpr int kViewMark = 1;
 
 void Protect(lua_State* L) {
@@ -291,8 +293,8 @@ void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string
 }
 
 void MakeNamed(lua_State* L, std::string_view program) {
-  // With these names a program can reach globals or fields that its text does not mention, so
-  // create all of them.
+  // A program that uses one of these names can reach globals or fields without naming them, so in
+  // that case create them all.
   const bool all = MentionsAny(program, {"_G", "getmetatable", "load", "loadstring"});
   const bool all_fields = all || MentionsAny(program, {"next", "pairs", "rawget"});
   PushSlot(L, kGlobals);

@@ -1,5 +1,5 @@
-// The string library. Pattern matching is reimplemented so that it can be interrupted, and `format`
-// so that it is portable. The rest is Lua's own.
+// Lua's string library. Pattern matching is reimplemented so that it can be interrupted, and
+// string.format so that it is portable. The other functions come from Lua itself.
 #include <algorithm>
 #include <array>
 #include <cctype>
@@ -149,7 +149,8 @@ size_t PatternMatch::ItemEnd(size_t p) {
   return p + 1;
 }
 
-// Returns true if `c` matches the set that spans pattern_[p], its '[', to pattern_[last], its ']'.
+// Returns true if `c` matches the character set whose '[' is at pattern_[p] and whose ']' is at
+// pattern_[last].
 bool PatternMatch::MatchesSet(char c, size_t p, size_t last) {
   steps_left_ -= static_cast<int64_t>((last - p) / 2);
   bool wanted = true;
@@ -328,7 +329,7 @@ size_t PatternMatch::MatchBackReference(size_t s, char digit) {
     return Fail("invalid capture index");
   }
   const Capture& referred = capture(index);
-  if (referred.size < 0) return kNone;  // a position has no text
+  if (referred.size < 0) return kNone;  // a position capture has no text to match
   const auto size = static_cast<size_t>(referred.size);
   steps_left_ -= static_cast<int64_t>(size / 16);
   const bool same = subject_.size() - s >= size &&
@@ -448,7 +449,7 @@ int FormatString(lua_State* L) {
 
 // --- the library ---
 
-// Charges the steps of a match, and raises its error, if any.
+// Charges the script for the steps that `match` has taken, and raises the match's error, if any.
 void Finish(lua_State* L, const PatternMatch& match) {
   HeapState& heap = HeapOf(L);
   heap.budget = match.steps_left();
@@ -495,7 +496,7 @@ size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
                           : static_cast<size_t>(static_cast<const char*>(found) - subject.data());
 }
 
-// Returns the argument up to its first NUL, where a pattern ends in Lua 5.1.
+// Returns a pattern argument, cut at its first NUL because Lua 5.1 patterns end there.
 std::string_view CheckPattern(lua_State* L, int argument) {
   const std::string_view text = CheckString(L, argument);
   Charge(L, static_cast<int64_t>(text.size() / 16));
@@ -678,7 +679,8 @@ int Repeat(lua_State* L) {
   return 1;
 }
 
-// Calls the Lua library function in its upvalue, and charges for the size of the result.
+// Wraps a standard Lua function, which is passed as the upvalue: calls it, and charges for the size
+// of its result.
 int ChargeResult(lua_State* L) {
   const int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
   Charge(L, static_cast<int64_t>(lua_objlen(L, -1) / 2));

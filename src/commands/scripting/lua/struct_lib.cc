@@ -11,7 +11,7 @@ namespace {
 
 constexpr size_t kIntBytesMax = 32;
 
-// Reads a format, one option after the other.
+// Parses a format string one option at a time.
 class Format {
  public:
   Format(lua_State* L, std::string_view text) : L_(L), text_(text) {
@@ -23,7 +23,8 @@ class Format {
     size_t size = 0;
     bool has_size = true;  // If false, the size is that of the string (s, c0).
   };
-  // Returns false at the end. Byte order and alignment options are consumed along the way.
+  // Reads the next option, and returns false at the end of the format. Byte order and alignment
+  // options are applied internally rather than returned.
   bool Next(Option* option);
   size_t Padding(const Option& option, size_t at) const {
     if (option.kind == 'c' || option.kind == 's' || option.size <= 1) return 0;
@@ -239,7 +240,7 @@ int StructUnpack(lua_State* L) {
       case 'x':
         break;
       case 'c':
-        if (!option.has_size) {  // The previous value is the length.
+        if (!option.has_size) {  // For c0, the previously unpacked value gives the length.
           if (results == 0 || !lua_isnumber(L, -1)) {
             return luaL_error(L, "format 'c0' needs a previous size");
           }

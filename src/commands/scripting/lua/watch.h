@@ -15,8 +15,8 @@
 
 namespace kiwi::lua {
 
-// Tracks one running script. Host::Poll calls Poll, which reports the script as busy once it
-// exceeds the threshold.
+// Tracks one running script. Host::Poll forwards to this class's Poll, which reports the script as
+// busy once it has run longer than busy-reply-threshold.
 class WatchedCall {
  public:
   // `killable` must be false for a replicated call, which every node has to finish.

@@ -11,7 +11,8 @@ inline constexpr uint16_t kVersion = 10;            // Redis 7.0, which Kiwi wri
 inline constexpr uint16_t kStream3Version = 11;     // Redis 7.2
 inline constexpr uint16_t kStream5Version = 14;     // Redis 8.8
 inline constexpr uint16_t kPayloadVersionMax = 14;  // Redis 8.8, the newest that RESTORE accepts
-// Valkey 9's own version number. Kiwi reads it, and writes it for hashes with expiring fields.
+// The RDB version that Valkey 9 uses. Kiwi reads this version, and writes it for hashes with
+// expiring fields.
 inline constexpr uint16_t kValkeyVersion = 80;
 inline constexpr uint16_t kRedisFieldExpiryVersion = 12;  // Redis 7.4
 
@@ -77,7 +78,7 @@ inline constexpr uint8_t kLength64 = 0x81;
 enum class StringCode : uint8_t { kInt8 = 0xc0, kInt16 = 0xc1, kInt32 = 0xc2, kLzf = 0xc3 };
 inline constexpr size_t kInt32CharsMax = 11;
 
-// Each node of a TypeCode::kListListpacks starts with one of these numbers.
+// In a TypeCode::kListListpacks value, each list node starts with one of these numbers.
 inline constexpr uint64_t kPlainNode = 1;
 inline constexpr uint64_t kListpackNode = 2;
 

@@ -45,8 +45,8 @@ class Input {
   bool ReadLength(uint64_t* n);
   // Reads a string of at most kStringBytesMax bytes into *out, decompressing it if necessary.
   bool ReadString(std::string* out);
-  // Skips a string of any size. Sets *size_max, if given, to a bound on the size that ReadString
-  // would have produced.
+  // Skips a string of any size. If `size_max` is not null, sets it to an upper bound on the
+  // string's decoded size.
   bool SkipString(uint64_t* size_max = nullptr);
 
   // Returns the decompressed size of the next string, or 0 if it is not compressed or is invalid.
@@ -67,7 +67,7 @@ class Input {
   template <typename T, bool (*kGet)(std::string_view*, T*)>
   bool ReadNumber(T* value) {
     if (kGet(&rest_, value)) return true;
-    std::string joined;  // The number spans chunks.
+    std::string joined;  // Slow path: the number is split across input chunks.
     if (!ReadBytes(sizeof(T), &joined)) return false;
     std::string_view bytes = joined;
     return kGet(&bytes, value);
@@ -96,13 +96,14 @@ void PutString(std::string* out, std::string_view bytes);
 //
 // The payload of DUMP or FUNCTION DUMP is a body, followed by a footer with a version and a CRC-64.
 
-// Returns `body` followed by its footer. The version is kVersion, unless the type code needs a
-// newer one.
+// Builds a DUMP payload by appending the footer (RDB version and checksum) to `body`. The version
+// is kVersion, unless the value's type code needs a newer one.
 std::string SealPayload(std::string body);
-// Returns a view of the body, or nullopt if the version is too new or the checksum is wrong.
+// Verifies a DUMP payload's footer, and returns a view of the body. Returns nullopt if the RDB
+// version is too new or the checksum is wrong.
 std::optional<std::string_view> OpenPayload(std::string_view payload);
-// Returns the RDB version that a server must support to restore `payload`, which must have passed
-// OpenPayload.
+// Returns the RDB version that a server must support to restore `payload`. OpenPayload must have
+// accepted the payload.
 uint16_t PayloadVersion(std::string_view payload);
 
 }  // namespace kiwi::rdb

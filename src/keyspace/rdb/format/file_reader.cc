@@ -14,7 +14,7 @@ namespace {
 constexpr size_t kBufferBytes = size_t{64} << 10;
 constexpr std::string_view kFirstHeaderWithChecksum = "REDIS0005";
 
-// Skips a value and marks its entry as unsupported if the value belongs to a module.
+// Skips a value. If the value belongs to a module, marks the entry as unsupported.
 class Skipper final : public ValueVisitor {
  public:
   explicit Skipper(FileEntry* entry) : entry_(entry) {}
@@ -61,7 +61,7 @@ bool FileReader::ReadChecksum() {
   const uint64_t expected = checksum_;
   uint64_t stored = 0;
   if (!in_.ReadFixed(&stored)) return false;
-  // Redis stores 0 if rdbchecksum is off.
+  // Redis stores a checksum of 0 if its rdbchecksum option is off.
   if (stored == 0 || stored == expected) return true;
   return in_.Fail("the checksum is wrong, so something before it is damaged");
 }

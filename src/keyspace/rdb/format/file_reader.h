@@ -22,12 +22,14 @@ struct FileEntry {
   Kind kind = Kind::kKey;
   uint64_t db = 0;
   std::string key;
-  std::string value;          // SealPayload turns the value of a key into a DUMP payload.
+  std::string value;  // For a key, the encoded value, which SealPayload turns into a DUMP payload.
   int64_t expires_at_ms = 0;  // Unix time; 0 for no expiry
   int64_t idle_s = -1;        // LRU idle time; -1 if absent
   int64_t frequency = -1;     // LFU counter; -1 if absent
-  std::string unsupported;    // If set, why RESTORE cannot accept the value; `value` is empty.
-  std::string dropped;        // If set, describes information about the key that is lost.
+  // If not empty, the reason why RESTORE cannot accept the value. `value` is then empty.
+  std::string unsupported;
+  // If not empty, describes which information about the key is lost on import.
+  std::string dropped;
 };
 
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
@@ -48,10 +50,11 @@ class FileReader {
   Result<bool> Next(FileEntry* entry);
   // Returns the number of bytes consumed.
   uint64_t offset() const { return in_.offset(); }
-  // Returns the bytes read ahead. After the last entry, these are bytes that follow the file.
+  // Returns the bytes that have been read from the input but not parsed yet. After the last entry,
+  // these are the bytes that follow the RDB file.
   std::string_view rest() const { return in_.rest(); }
-  // Returns the database that is selected at the start of the replication stream that follows the
-  // file. Valid after the last entry.
+  // When a replication stream follows the file, returns the database that is selected at the start
+  // of that stream. Valid only after the last entry has been read.
   uint64_t stream_db() const { return stream_db_; }
 
  private:

@@ -69,8 +69,8 @@ class ValueParser {
   }
 
  private:
-  // Reads a count, and then that many parts. Each part consumes input, so a corrupt count cannot
-  // make this loop beyond the end of the input.
+  // Reads a count, and then calls `part` that many times. Each call consumes input, so even with a
+  // corrupt count the loop stops at the end of the input.
   bool Repeat(bool (ValueParser::*part)()) {
     uint64_t count = 0;
     if (!in_.ReadLength(&count)) return false;

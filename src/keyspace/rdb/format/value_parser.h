@@ -43,14 +43,15 @@ struct StreamMetadata {
   uint64_t entries_added = 0;
 };
 
-// A ValueVisitor receives the parts of a value in stored order and stops the parser by returning
-// false. Views are valid during the call. Times are Unix times. The defaults skip the value.
+// A ValueVisitor receives the parts of a value in stored order. A callback stops the parser by
+// returning false. String views are valid only during the callback, and all times are Unix times.
+// The default implementations skip the value.
 class ValueVisitor {
  public:
   virtual ~ValueVisitor() = default;
 
-  // Consumes one string. Whatever it stores in *out is passed to the On* callbacks; the default
-  // stores nothing.
+  // Consumes one string from `in`. Whatever this method stores in *out is passed to the On*
+  // callbacks. The default implementation skips the string and stores nothing.
   virtual bool ConsumeString(Input& in, std::string* /*out*/) { return in.SkipString(); }
 
   // Receives a string value, an element of a list, or a member of a set.

@@ -86,7 +86,8 @@ class ElementDecoder final : public ValueVisitor {
 
  private:
   bool UnpackWithin(Packing packing, std::string_view block, std::vector<std::string>* elements) {
-    // A packed element takes at least 2 bytes.
+    // The memory to charge per unpacked element: the smallest packed size (2 bytes) times the
+    // maximum growth.
     constexpr int64_t kElementBytes = 2 * kUnpackGrowthMax;
     if (static_cast<int64_t>(block.size()) * kUnpackGrowthMax > bytes_left_) {
       bytes_left_ = -1;
@@ -218,15 +219,16 @@ class StreamDecoder final : public ValueVisitor {
   }
 
  private:
-  // A pending entry from the group's list. Its consumer is listed later in the payload.
+  // An entry in the consumer group's pending list. The consumer that owns it is listed later in the
+  // payload.
   struct Delivery {
     keyspace::StreamId id;
     int64_t delivered_ms = 0;
     uint64_t deliveries = 0;
   };
 
-  // Returns the Delivery for `id`, or null if the id is not pending, or OnOwned or OnReleased has
-  // already taken it.
+  // Returns the Delivery for `id`. Returns null if the entry is not pending, or if OnOwned or
+  // OnReleased has already added it to the group.
   const Delivery* FindUnassigned(keyspace::StreamId id) const {
     const auto found = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
     const bool listed = found != pending_.end() && found->id == id;
@@ -243,7 +245,7 @@ class StreamDecoder final : public ValueVisitor {
 
 constexpr uint64_t kElementOverheadBytes = 96;
 
-// Adds up the memory that the parts of a value can take.
+// Computes an upper bound on a value's memory by adding up its parts.
 class SizeEstimator final : public ValueVisitor {
  public:
   SizeEstimator(ValueKind kind, size_t input_bytes) : kind_(kind), unread_bytes_(input_bytes) {}

@@ -12,8 +12,8 @@
 
 namespace kiwi::rdb {
 
-// Only the member that belongs to `type` is filled. Collections other than streams are not empty,
-// and members and fields are unique.
+// Only the struct member that corresponds to `type` is filled. Collections other than streams are
+// never empty, and have no duplicate members or fields.
 struct DecodedValue {
   keyspace::Type type = keyspace::Type::kString;
   std::vector<std::string> elements;  // Lists and sets have elements; a string has exactly one.
@@ -25,16 +25,16 @@ struct DecodedValue {
   keyspace::Stream stream;  // The times in its consumer groups are Unix times.
 };
 
-// Decodes the body of a DUMP payload into a fresh *value. Returns false if the body is invalid.
-// Subtracts the memory of decompressed strings and unpacked elements from *bytes_left, if given,
-// and returns false as soon as *bytes_left is negative.
+// Decodes the body of a DUMP payload into *value, which must be newly constructed. Returns false if
+// the body is invalid. `bytes_left` is an optional memory budget: decompressed strings and unpacked
+// elements are charged to it, and decoding fails as soon as it becomes negative.
 bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left = nullptr);
 
 // Unpacking a block, such as a listpack, multiplies its memory by at most this factor.
 inline constexpr int64_t kUnpackGrowthMax = 16;
 
-// Returns an upper bound on the memory that the payload's value takes once it is stored. The
-// payload is neither verified nor decompressed.
+// Returns an upper bound on the memory that the payload's value will use after RESTORE. The payload
+// is neither verified nor decompressed.
 uint64_t RestoredBytesMax(std::string_view payload);
 
 }  // namespace kiwi::rdb

@@ -62,8 +62,8 @@ TypeCode CodeOf(const Stream& stream, Audience audience) {
   return code;
 }
 
-// Assigns the entries that XNACK has released to the consumer named "", because formats before
-// kStream5 need a consumer for each pending entry.
+// Returns a copy of the group in which entries released by XNACK belong to a consumer named "".
+// Formats before kStream5 require every pending entry to have a consumer.
 StreamGroup WithoutReleased(StreamGroup group) {
   const StreamConsumer* const existing = group.FindConsumer("");
   StreamConsumer& nameless = group.SeeConsumer("", existing != nullptr ? existing->seen_ms : 0);

@@ -18,7 +18,8 @@ namespace kiwi::rdb {
 // XADD IDMP.
 enum class Audience : uint8_t { kClient, kReplica };
 
-// Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
+// Encodes a value. The caller must hold the key's stripe lock. `access` is used to convert the
+// value's timestamps to Unix time.
 std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
                         Audience audience = Audience::kClient);
 
@@ -36,7 +37,8 @@ keyspace::ElementRange EncodedRange(keyspace::Type type);
 // Returns all function libraries, each as an RDB record with Opcode::kFunction.
 std::string EncodeFunctions(keyspace::Keyspace& keyspace);
 
-// Returns the DUMP payload of a key whose stripe the caller holds, or "" if the key does not exist.
+// Returns the key's DUMP payload, or "" if the key does not exist. The caller must hold the key's
+// stripe lock.
 std::string DumpKey(const keyspace::Db& db, std::string_view key);
 // Returns the payload of FUNCTION DUMP.
 std::string DumpFunctions(keyspace::Keyspace& keyspace);

@@ -12,8 +12,8 @@
 
 namespace kiwi::rdb {
 
-// A FileWriter belongs to one thread. Call Begin, the Add methods, and End. Each method returns the
-// errors of `write`, after which the writer must not be used.
+// A FileWriter belongs to one thread. Call Begin, then the Add methods, then End. Each method
+// returns any error from the `write` callback. After an error, the writer must not be used.
 class FileWriter {
  public:
   using Write = std::function<Status(std::string_view bytes)>;
@@ -21,7 +21,8 @@ class FileWriter {
 
   Status Begin(int64_t unix_s, bool has_expiring_fields);
   Status AddFunctions(keyspace::Keyspace& keyspace);
-  // Writes all live keys. The caller holds all stripes, or nobody else uses the keyspace.
+  // Writes all live keys. The caller must hold every stripe's lock, unless no other thread uses the
+  // keyspace.
   Status AddKeys(const keyspace::Db& db);
   Status End();
 

@@ -108,8 +108,8 @@ bool DecodeIntset(std::string_view block, std::vector<std::string>* elements) {
   return true;
 }
 
-// A zipmap (Redis 2.4) holds a count byte, then fields and values, each after its length. A value
-// has one more header byte, which counts the unused bytes after it.
+// A zipmap (Redis 2.4) holds a count byte, followed by length-prefixed fields and values. Each
+// value has one extra header byte, which gives the number of unused bytes after the value.
 bool DecodeZipmap(std::string_view block, std::vector<std::string>* elements) {
   if (block.empty()) return false;
   block.remove_prefix(1);

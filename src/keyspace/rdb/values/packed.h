@@ -1,5 +1,5 @@
-// Reads the blocks in which Redis packs small collections, and frames listpacks.
-// keyspace/types/listpack.h encodes the elements of a listpack.
+// Unpacks the blocks in which Redis stores small collections, and adds or strips a listpack's
+// header and end byte. The elements inside a listpack are encoded by keyspace/types/listpack.h.
 #pragma once
 
 #include <cstdint>
@@ -13,11 +13,12 @@ namespace kiwi::rdb {
 
 // A few compressed bytes can expand to millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
-// The element count in a listpack or ziplist header if the real count is unknown or too large.
+// The value that a listpack or ziplist header stores as its element count when the real count is
+// unknown or too large.
 inline constexpr uint16_t kCountUnknown = 0xffff;
 
-// Appends the elements of `block`, with integers as digits. Returns false if the block is damaged
-// or *elements would exceed kUnpackedElementsMax.
+// Appends the elements of `block` to *elements, formatting integers as decimal strings. Returns
+// false if the block is damaged or *elements would exceed kUnpackedElementsMax.
 bool Unpack(Packing packing, std::string_view block, std::vector<std::string>* elements);
 
 // Strips a listpack's header and end byte. Sets *elements to the encoded elements, and *count to

@@ -1,4 +1,4 @@
-// The adapter of LevelDB 1.23.
+// The storage backend adapter for LevelDB 1.23.
 #include <leveldb/cache.h>
 #include <leveldb/comparator.h>
 #include <leveldb/db.h>
@@ -88,8 +88,8 @@ enum EditTag : uint8_t {
 // Maps each table file named in the MANIFEST to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
-// Consumes one field of a version edit. Returns false if it is malformed. Sets *complete at the
-// field kTagNextFileNumber, without which LevelDB refuses the MANIFEST.
+// Consumes one field of a version edit. Returns false if the field is malformed. Sets *complete if
+// the field is kTagNextFileNumber, which LevelDB requires in every valid MANIFEST.
 bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
   uint64_t tag = 0;
   uint64_t number = 0;
@@ -123,9 +123,9 @@ bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) 
 }
 
 // Returns the table files that no MANIFEST edit mentions. To be safe, returns none if there are
-// several MANIFESTs, the MANIFEST is damaged, or a table that it needs is missing. The files may be
-// removed only while the database is closed, and after CheckBeforeRecovery has found that no writes
-// are missing.
+// several MANIFESTs, the MANIFEST is damaged, or a live table is missing. The caller may remove the
+// files only while the database is closed, and only after CheckBeforeRecovery has confirmed that no
+// writes are missing.
 std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   const Result<std::vector<std::string>> names = files.List();
   const auto is_manifest = [](const std::string& name) { return name.starts_with("MANIFEST-"); };
@@ -142,8 +142,8 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   for (const auto& [name, needed] : tables) {
     if (needed && std::ranges::find(*names, name) == names->end()) return {};
   }
-  // Keep a table that the MANIFEST lists as deleted, because the edit that deletes it may not be
-  // durable.
+  // Do not treat a table as a leftover just because the MANIFEST lists it as deleted. The edit that
+  // deletes it may not be durable yet.
   std::vector<std::string> leftovers;
   for (const std::string& name : *names) {
     if (name.ends_with(".ldb") && !tables.contains(name)) leftovers.push_back(name);
@@ -153,14 +153,16 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
 
 Slice S(std::string_view s) { return ToSlice<Slice>(s); }
 
-// Suppresses the LOG file. LevelDB's lines have no level, and add nothing to its errors.
+// Discards LevelDB's log output, so that no LOG file is written. The lines have no severity level,
+// and add nothing to the errors that LevelDB returns.
 class NullLogger final : public leveldb::Logger {
  public:
   void Logv(const char*, std::va_list) override {}
 };
 
-// LevelDB has no range deletion. So the batch is split into segments, each followed by a range, and
-// Write() replaces each range with deletions of the keys that it contains.
+// A write batch that emulates DeleteRange, which LevelDB lacks. The batch is stored as segments of
+// ordinary mutations, separated by the ranges to delete. Write() expands each range into individual
+// key deletions.
 class LevelBatch final : public WriteBatch {
  public:
   struct Range {
@@ -218,8 +220,9 @@ class LevelBatch final : public WriteBatch {
   }
 
  private:
-  // Adds deletions for the keys in `range` that were put by segments_[0] to segments_[last].
-  // Expand's iterator misses them, because they are not in the database yet.
+  // Adds deletions for the keys in `range` that this batch itself puts, in segments_[0] through
+  // segments_[last]. The iterator in Expand misses these keys, because they are not in the database
+  // yet.
   void DeletePutKeys(const Range& range, size_t last, leveldb::WriteBatch* out) const {
     struct Collector final : public leveldb::WriteBatch::Handler {
       void Put(const Slice& key, const Slice&) override {
@@ -263,12 +266,14 @@ size_t MemtableBytes(const BackendOptions& options) {
   return std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
 }
 
-// Returns true if a thread of this process is running, waits for a processor, or waits for a disk.
+// Returns true if `thread`, which belongs to this process, is running, runnable or waiting for disk
+// I/O.
 bool IsThreadBusy(pid_t thread) {
   std::ifstream file(fmt::format("/proc/self/task/{}/stat", thread));
   std::string line;
   if (!std::getline(file, line)) return false;
-  const size_t name_end = line.rfind(") ");  // The state follows the thread's name.
+  // In the stat file, the state follows the thread's name, which is in parentheses.
+  const size_t name_end = line.rfind(") ");
   return name_end != std::string::npos && line[name_end + 2] != 'S';
 }
 
@@ -285,7 +290,8 @@ class CompactionEnv final : public leveldb::EnvWrapper {
  public:
   CompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
       : EnvWrapper(target.get()), owned_(std::move(target)), holding_(hold) {}
-  // The database waits for its own work, but not for the cleanup that follows it.
+  // Waits for background work to finish. Closing the database waits for LevelDB's own part of that
+  // work, but not for this class's cleanup after it.
   ~CompactionEnv() override {
     MutexLock lock(mu_);
     while (unfinished_ > 0) finished_.Wait(mu_);
@@ -354,7 +360,8 @@ class CompactionEnv final : public leveldb::EnvWrapper {
       MutexLock lock(mu_);
       work = work_;
       argument = argument_;
-      new_tables_.clear();  // Opening creates tables, too.
+      // Forget earlier tables, such as those created while the database was being opened.
+      new_tables_.clear();
     }
     AwaitManualStep();
     work(argument);
@@ -364,10 +371,10 @@ class CompactionEnv final : public leveldb::EnvWrapper {
     finished_.NotifyAll();
   }
 
-  // Waits until CompactAll, if it is running, has queued its next step. Otherwise LevelDB would
+  // If CompactAll is running, waits until it has queued its next step. Otherwise LevelDB would
   // choose an automatic compaction, which may need much more space. LevelDB does not report that a
-  // step is queued, but the end of each piece of work wakes the thread in CompactRange, which
-  // queues the next step and goes back to sleep.
+  // step is queued, so this watches the thread that is in CompactRange: that thread wakes when a
+  // piece of work ends, queues the next step, and goes back to sleep.
   void AwaitManualStep() const {
     for (pid_t thread = compacting_thread_; thread != 0 && IsThreadBusy(thread);
          thread = compacting_thread_) {
@@ -383,8 +390,9 @@ class CompactionEnv final : public leveldb::EnvWrapper {
       new_tables_.push_back({.path = path, .manifest_bytes = bytes});
   }
 
-  // Call after a piece of work. A table becomes part of the database through an edit in the
-  // MANIFEST, so the work has abandoned a table if the MANIFEST has not grown since its creation.
+  // Removes the tables that the last piece of background work created but abandoned. A table
+  // becomes part of the database only through a MANIFEST edit, so it is abandoned if the MANIFEST
+  // has not grown since the table was created.
   void RemoveAbandonedTables() {
     std::vector<NewTable> tables;
     std::string manifest;
@@ -421,7 +429,8 @@ class CompactionEnv final : public leveldb::EnvWrapper {
 
 // Resources that a database uses and that must outlive it.
 struct Resources {
-  // Converts an error, and adds the path of the damaged table, which LevelDB does not report.
+  // Converts a LevelDB status. For corruption, adds the path of the damaged table, which LevelDB
+  // does not report.
   Status Explain(const leveldb::Status& s) const {
     if (!s.IsCorruption()) return FromLevel(s);
     const std::string table = FindDamagedTable(env.get(), path);
@@ -491,8 +500,9 @@ class LevelEngine final : public DiskEngine {
     return WriteNative(true, &empty);
   }
 
-  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
-  // range is a flush. CompactRange returns no status, so an empty write fetches any error.
+  // Flushes by compacting an empty range, since LevelDB flushes its memtable at the start of every
+  // manual compaction. CompactRange returns no status, so an empty write follows to pick up any
+  // error.
   Status Flush() override {
     // On a nearly full disk, call Compact instead. It needs less space than the automatic
     // compaction that follows a flush.
@@ -559,9 +569,10 @@ class LevelEngine final : public DiskEngine {
     leveldb::WriteOptions native;
     native.sync = sync;
     const leveldb::Status s = db_->Write(native, batch);
-    // If the memtable is full, the next write flushes it, and must not wait for the deferred
-    // compaction. MemoryBytes includes the block cache, so reads leave the cache empty while the
-    // compaction is deferred. Otherwise a few large blocks would start it too early.
+    // If the memtable is full, the next write will flush it, so make sure that the flush does not
+    // wait for the deferred compaction. MemoryBytes also counts the block cache, which is why reads
+    // do not fill the cache while the compaction is deferred: a few large cached blocks would
+    // otherwise start the compaction too early.
     CompactionEnv& env = *resources_->env;
     if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
     return FromLevel(s);
@@ -587,7 +598,7 @@ class LevelEngine final : public DiskEngine {
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
-  // Held exclusively from expanding a range until its keys are deleted.
+  // Held exclusively from the time a DeleteRange is expanded until the deletions have been written.
   SharedMutex ranges_mu_;
 };
 
@@ -619,8 +630,8 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   return native;
 }
 
-// Returns kCorruption if the write-ahead log that the MANIFEST names is missing, which LevelDB
-// would not notice.
+// Returns kCorruption if the MANIFEST refers to a write-ahead log that is missing. LevelDB itself
+// would not notice that.
 Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
   const std::string name = fmt::format("{:06}.log", check.manifest.log_number);
   if (check.manifest.log_number == 0 ||

@@ -73,7 +73,8 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
     if (s.ok()) Synced(covered);
     return s;
   }
-  // LevelDB creates the next log on its write path, so no append can run concurrently.
+  // No locking is needed: LevelDB creates the next log file on its write path, so no append can run
+  // concurrently.
   Status SyncForSuccessor() override { return FromLevel(Sync()); }
 
  private:

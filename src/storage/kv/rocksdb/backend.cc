@@ -1,4 +1,4 @@
-// The adapter of RocksDB 7.8.
+// The storage backend adapter for RocksDB 7.8.
 #include <rocksdb/cache.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
@@ -75,9 +75,9 @@ class LogForwarder final : public rocksdb::Logger {
   void Logv(const char*, va_list) override {}
 };
 
-// Makes every background error final, so that writes fail with it until ManagedBackend::Resume
-// opens the database again. RocksDB's own recovery from a full disk must not run as well: it waits
-// for a stalled writer, which in turn waits for the recovery (seen in 9.10).
+// Makes every background error final, so that all writes fail until ManagedBackend::Resume reopens
+// the database. This also disables RocksDB's own recovery from a full disk, which can deadlock: the
+// recovery waits for a stalled writer, which in turn waits for the recovery (seen in 9.10).
 class StopOnError final : public rocksdb::EventListener {
  public:
   void OnBackgroundError(rocksdb::BackgroundErrorReason, rocksdb::Status* error) override {
@@ -119,8 +119,8 @@ class RocksBatch final : public WriteBatch {
   size_t SizeBytes() const override { return batch_.GetDataSize(); }
 
   rocksdb::WriteBatch* native() { return &batch_; }
-  // The error of a mutation that RocksDB refused, if any. RocksDB limits keys, values and batches
-  // to 4 GB.
+  // Returns the error if RocksDB refused one of the batch's mutations. RocksDB limits keys, values
+  // and batches to 4 GB.
   const rocksdb::Status& error() const { return error_; }
 
  private:
@@ -257,8 +257,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   native.create_if_missing = true;
   native.disable_auto_compactions = !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy();
   native.paranoid_checks = true;
-  // Preallocation takes about 10 MB per database, which may exceed the space that is reserved for a
-  // full disk.
+  // Disable preallocation. It takes about 10 MB per database, which may be more than the reserve
+  // that Kiwi keeps for when the disk fills up.
   native.allow_fallocate = false;
   native.max_open_files = options.max_open_files;
   native.max_background_jobs = options.background_threads;
@@ -272,8 +272,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   // mistake damage for a torn tail, and drop acknowledged records.
   native.wal_recovery_mode = rocksdb::WALRecoveryMode::kAbsoluteConsistency;
   native.track_and_verify_wals_in_manifest = true;
-  // Three memtables: one takes writes, one is flushed, and one more keeps writes from waiting for
-  // the flush.
+  // Use three memtables: one that receives writes, one that is being flushed, and a spare so that
+  // writes do not have to wait for the flush.
   constexpr int kMemtables = 3;
   native.write_buffer_size = std::max(options.write_buffer_bytes / kMemtables, size_t{64} << 10);
   native.max_write_buffer_number = kMemtables;
@@ -293,8 +293,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
     native.level0_file_num_compaction_trigger = 16;
     native.level0_slowdown_writes_trigger = 64;
     native.level0_stop_writes_trigger = 128;
-    // With shortened index keys, a search for an absent key could read the preceding block, which
-    // may hold an entry of hundreds of megabytes.
+    // Do not shorten index keys. With shortened keys, a search for an absent key could read the
+    // preceding block, which may hold an entry of hundreds of megabytes.
     table.index_shortening = rocksdb::BlockBasedTableOptions::IndexShorteningMode::kNoShortening;
   }
   native.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));

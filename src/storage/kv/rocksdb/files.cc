@@ -101,7 +101,7 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
   }
 
  private:
-  // Shared with the files, which RocksDB may close late.
+  // Shared with the open files, because RocksDB may close them after this object is destroyed.
   std::shared_ptr<WalOrder> order_;
 };
 
@@ -269,7 +269,8 @@ class FaultFiles final : public rocksdb::FileSystemWrapper {
   IOStatus GetChildrenFileAttributes(const std::string& path, const IOOptions& options,
                                      std::vector<rocksdb::FileAttributes>* result,
                                      IODebugContext* dbg) override {
-    // Skip the wrapper, which would ask the real file system. The base class calls our overrides.
+    // Bypass FileSystemWrapper, which would query the real file system. FileSystem's own
+    // implementation calls this class's overrides.
     // NOLINTNEXTLINE(bugprone-parent-virtual-call)
     return FileSystem::GetChildrenFileAttributes(path, options, result, dbg);
   }
