@@ -169,6 +169,7 @@ def test_the_rules_pass_their_unit_tests():
     subprocess.run(["promtool", "test", "rules", RULES.with_name("kiwi_test.yml")], check=True)
 
 
+@pytest.mark.slow
 def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_are_fenced(start_cluster):
     cluster = start_cluster({"raft.secret": "s" * 32}, metrics=True)
     *old, survivor = cluster.servers
@@ -192,6 +193,7 @@ def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_ar
                    == {"KiwiNodeOutOfService"})
 
 
+@pytest.mark.slow
 def test_a_second_cluster_among_the_same_targets_raises_a_critical_alert(start_cluster):
     cluster = start_cluster(metrics=True)
     cluster.nodes[4] = start_cluster(size=1, metrics=True).servers[0]

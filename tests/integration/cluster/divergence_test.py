@@ -2,6 +2,8 @@
 import itertools
 import shutil
 
+import pytest
+
 from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, succeeded, try_recover
 from testing.resp import error_of, info, ok
@@ -100,6 +102,7 @@ def test_without_a_majority_writes_wait_for_the_operator(start_cluster):
     wait_healthy(cluster)
 
 
+@pytest.mark.slow
 def test_a_diverged_last_survivor_can_be_recovered(start_cluster):
     cluster = start_cluster(QUICK | STEADY)
     survivor = cluster.followers()[0]

@@ -235,6 +235,7 @@ def test_a_node_without_its_cluster_disconnects_clients(start_cluster):
     assert info(plain, "replication")["master_link_status"] == "down"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["leaves", "times out"])
 def test_a_woken_client_without_a_leader_can_end_its_wait(start_cluster, end):
     cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 200})

@@ -57,6 +57,7 @@ def test_clusters_with_one_configuration_share_no_id_and_no_hash_seed():
     assert len(ids) == 2 and orders[0] != orders[1]
 
 
+@pytest.mark.slow
 def test_a_node_of_a_new_cluster_does_not_join_the_cluster_that_calls_its_address(cluster):
     former = cluster.followers()[0]
     former.stop()
@@ -76,6 +77,7 @@ def test_a_node_of_a_new_cluster_does_not_join_the_cluster_that_calls_its_addres
     assert cluster.leader().command("GET", "serving") is None
 
 
+@pytest.mark.slow
 def test_a_wiped_member_of_a_clone_comes_back(cluster, tmp_path):
     succeeded(ctl("backup", tmp_path / "backup", node=cluster.leader()))
     for node in cluster.servers:
@@ -140,6 +142,7 @@ def test_replace_moves_a_member_to_an_uninitialized_node(cluster):
     wait_state(old, "fenced")
 
 
+@pytest.mark.slow
 def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
     cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
     leader, (old, other) = cluster.leader(), cluster.followers()

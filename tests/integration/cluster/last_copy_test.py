@@ -1,6 +1,8 @@
 """A recovery keeps the last copy of the data and the newest users, whatever else is lost."""
 import shutil
 
+import pytest
+
 from testing.cluster import Cluster
 from testing.ctl import ctl, recover, refusal, succeeded, try_recover
 from testing.resp import RespError, ok
@@ -26,6 +28,7 @@ def back_up(cluster, folder):
     return folder / "backup"
 
 
+@pytest.mark.slow
 def test_nobody_gives_up_its_data_for_a_donor_that_cannot_load_its_own(cluster):
     save_everywhere(cluster)
     donor, other, lost = cluster.servers
@@ -75,6 +78,7 @@ def test_a_restore_keeps_a_deletion_that_only_the_end_of_the_log_has(cluster, tm
     assert survivor.command("ACL", "USERS") == [b"default"]
 
 
+@pytest.mark.slow
 def test_a_new_cluster_does_not_lift_the_password_of_a_backup(node, cluster, tmp_path):
     ok(node.command("ACL", "SETUSER", "default", ">secret"))
     succeeded(ctl("--password", "secret", "backup", tmp_path / "backup", node=node))
@@ -82,6 +86,7 @@ def test_a_new_cluster_does_not_lift_the_password_of_a_backup(node, cluster, tmp
     assert isinstance(cluster.servers[0].command("DBSIZE"), RespError)
 
 
+@pytest.mark.slow
 def test_a_restore_outranks_generations_that_it_knows_nothing_of(cluster, tmp_path):
     backup = back_up(cluster, tmp_path)
     for _ in range(2):
@@ -99,6 +104,7 @@ def test_a_restore_outranks_generations_that_it_knows_nothing_of(cluster, tmp_pa
     ok(wiped[0].command("SET", "key", 1))
 
 
+@pytest.mark.slow
 def test_a_restore_at_new_addresses_fences_the_original(cluster, tmp_path):
     backup = back_up(cluster, tmp_path)
     for server in cluster.servers:

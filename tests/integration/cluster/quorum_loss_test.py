@@ -66,6 +66,7 @@ def test_one_command_recovers_from_the_survivor_and_fences_old_disks(start_clust
     wait_equal(cluster.servers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["raft.initial-members", "raft.join"])
 def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, line):
     survivor, *lost = lose_majority(cluster)
@@ -82,6 +83,7 @@ def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, 
         wait_until(f"{server} has the data", lambda: server.ask("GET", "key") == b"precious")
 
 
+@pytest.mark.slow
 def test_nothing_changes_without_consent_to_the_present_plan(cluster):
     survivor, first, second = lose_majority(cluster)
     plan = re.search(r"--plan (\w+)", refusal(try_recover([survivor])))[1]
@@ -143,6 +145,7 @@ def test_a_majority_that_may_have_lost_the_end_of_its_log_goes_on(start_cluster)
     assert cluster.wait_serving().command("GET", "key") == b"1"
 
 
+@pytest.mark.slow
 def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path):
     keeper, older = cluster.wait_serving(), cluster.followers()
     for server in older:
@@ -174,6 +177,7 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
     assert node.command("MGET", "saved", "later") == [b"1", None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uninitialized", [False, True])
 def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, uninitialized):
     """The silent members may hold the generation that the job's last run began."""

@@ -307,6 +307,7 @@ def test_read_latency_is_reported_by_level(start_cluster):
         assert line.startswith(f"sampled={after[label]:.0f},p50_us="), line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("followers_restart", [False, True])
 def test_a_lease_ends_before_nodes_with_shorter_timeouts_elect_a_leader(start_cluster, followers_restart):
     """The followers have the shorter timeout from the start, or get it by a restart after their last promise."""

@@ -52,6 +52,7 @@ def start_alone(cluster, follower, prepare):
             node.resume()
 
 
+@pytest.mark.slow
 def test_a_snapshot_does_not_double_the_memory(cluster):
     keys = 8000
     follower = leave_behind(cluster, keys)

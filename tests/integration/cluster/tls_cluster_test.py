@@ -246,6 +246,7 @@ def test_a_node_refuses_an_own_certificate_that_other_nodes_would_refuse():
     assert "lack this node's host 127.0.0.1" in output
 
 
+@pytest.mark.slow
 def test_a_thousand_stalled_handshakes_cause_no_election(start_cluster):
     cluster = start_cluster(STEADY, tls=True)
     leader = cluster.wait_serving()

@@ -166,6 +166,7 @@ def test_the_emptied_first_node_of_a_grown_cluster_bootstraps_no_other(others_ru
     check_data(cluster, acked="yes")
 
 
+@pytest.mark.slow
 def test_a_node_that_is_called_while_it_joins_asks_only_once(start_cluster):
     """The members call the admitted node, which invites it to ask by itself. A slow key command delays its restart."""
     cluster = start_cluster(STEADY | {"storage.encryption-key-command": f"sleep 0.5; echo {new_key()}"})

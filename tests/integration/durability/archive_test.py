@@ -388,6 +388,7 @@ def test_an_archiver_needs_rights_and_the_listing_hides_passwords(node, archive)
     assert len(lines) >= 2 and not re.search("secret|another|[0-9a-f]{64}", "".join(lines))
 
 
+@pytest.mark.slow
 def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_cluster, archive, tmp_path):
     old, new = new_key(), new_key()
     keys = write_keys(tmp_path / "keys", old)

@@ -134,6 +134,7 @@ def test_a_backup_of_a_lagging_follower_holds_all_acknowledged_writes(start_clus
     assert start_node({"restore-from": file}).command("GET", "acknowledged") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_an_isolated_node_saves_its_data_only_on_request(start_cluster, start_node, tmp_path, role):
     cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 200})

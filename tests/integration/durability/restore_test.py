@@ -116,6 +116,7 @@ def test_a_bad_source_or_key_fences_nothing(start_node, file, tmp_path):
     assert node.command("SET", "still", "serving") == "OK" and node.status()["generation"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["a disk is fenced", "accepted a join token"])
 def test_an_interrupted_recovery_can_be_repeated(cluster, file, moment):
     ok(cluster.wait_serving().command("SET", "ballast", os.urandom(4 << 20)))
@@ -177,6 +178,7 @@ def test_a_damaged_node_keeps_its_newest_users(start_node, file, tmp_path, newes
     assert node.command("ACL", "USERS") == [b"default"] and node.command("GET", "saved") == b"yes"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("from_file", [False, True])
 def test_the_users_on_damaged_disks_prevail_over_those_of_a_stale_node(start_cluster, file, from_file):
     cluster = start_cluster(STEADY)

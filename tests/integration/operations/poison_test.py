@@ -276,6 +276,7 @@ def test_the_guide_skips_a_record_that_exhausts_memory(tmp_path, size):
     assert nodes[0].command("MGET", "kept", "poison:kill") == [b"yes", None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fixed", [False, True])
 def test_every_replay_gets_past_a_skipped_record(start_cluster, start_node, tmp_path, fixed):
     cluster = start_cluster(POISON)

@@ -89,6 +89,7 @@ def under_load(server, **clients):
             load.finish()
 
 
+@pytest.mark.slow
 def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
     """The storage pool grows without gain and shrinks again. Low opens first and then Normal, while High and the
     operator continue. All breakers close once the disk recovers.

@@ -67,6 +67,7 @@ def test_balancer_starts_nothing_while_a_shard_does_not_serve(start_shards):
                lambda: rows(shards, "PLAN") == [{"action": "wait", "description": "shard 3 does not serve"}], pause=0.1)
 
 
+@pytest.mark.slow
 def test_ill_node_scores_low_and_dead_one_is_replaced(start_shards):
     shards = start_shards(shards=1, nodes=3, args=QUICK | FAULTS | {"raft.fsync": "always", "availability-zone": "a"})
     victim = shards.clusters[0].followers()[0]

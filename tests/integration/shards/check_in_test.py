@@ -200,6 +200,7 @@ def test_waiver_overrules_no_shard_that_knows_better(start_shards, tmp_path, cop
     await_state(older, "fenced" if copied else "needs-recovery")
 
 
+@pytest.mark.slow
 def test_stale_follower_does_not_answer_for_its_shard(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     one, second = shards.leader(0), shards.add_shard(shards.new_cluster(3))
@@ -281,6 +282,7 @@ def test_plan_names_the_losses_in_slots_that_the_backup_lacks(start_shards, tmp_
     assert "loses  all writes to those keys after entry" in plan
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("from_file", [False, True])
 def test_older_users_of_another_shard_replace_none_that_survived_damage(start_shards, tmp_path, from_file):
     shards = start_shards()
@@ -300,6 +302,7 @@ def test_older_users_of_another_shard_replace_none_that_survived_damage(start_sh
     assert [server.command("FCALL", "f", 0) for server in shards.servers] == [1, 1]
 
 
+@pytest.mark.slow
 def test_users_that_only_a_damaged_second_shard_has_prevail(start_shards, tmp_path):
     shards = start_shards(shards=3)
     one, two, three = shards.servers
@@ -316,6 +319,7 @@ def test_users_that_only_a_damaged_second_shard_has_prevail(start_shards, tmp_pa
     assert [server.command("ACL", "USERS") for server in shards.servers] == [[b"default"]] * 3
 
 
+@pytest.mark.slow
 def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     one, two = start_shards().servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
@@ -333,6 +337,7 @@ def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     wait_until("it gets the function", lambda: two.ask("FCALL", "f", 0) == 1)
 
 
+@pytest.mark.slow
 def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start_shards):
     shards = start_shards(shards=1, nodes=3, args=STEADY)
     first = shards.clusters[0].servers
@@ -467,6 +472,7 @@ def test_deleted_user_gets_nothing_from_a_shard_that_needs_recovery(start_shards
             assert error_of(client.command(*command)).startswith("LOADING needs-recovery")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wiped", [False, True])
 def test_recovery_finds_the_other_shards_by_their_calls(start_shards, tmp_path, wiped):
     shards = start_shards(shards=1)
@@ -497,6 +503,7 @@ def test_repeated_restore_leaves_a_younger_shard_alone(start_shards, tmp_path):
     assert "nothing to recover" in recover(shards.servers, *restore)
 
 
+@pytest.mark.slow
 def test_advice_brings_back_a_shard_that_is_younger_than_the_backup(start_shards, tmp_path):
     shards = start_shards()
     one, two = shards.servers

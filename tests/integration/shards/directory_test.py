@@ -87,6 +87,7 @@ def test_unfit_nodes_are_refused(start_shards):
     assert "database 0" in error_of(plain.start().command("SHARD", "BALANCER", "OFF"))
 
 
+@pytest.mark.slow
 def test_second_shard_and_bootstrap_exclude_each_other():
     shards = Shards(args=STEADY)
     first, second = shards.new_cluster(3, {"raft.bootstrap": "yes"}).start(), shards.new_cluster()
@@ -196,6 +197,7 @@ def test_only_a_shard_without_slots_is_removed(start_shards):
     assert listed(one) == listed(two) == [1, 2]
 
 
+@pytest.mark.slow
 def test_removal_waits_for_a_shard_that_has_no_leader(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     second = shards.add_shard(shards.new_cluster(nodes=3))

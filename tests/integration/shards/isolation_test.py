@@ -1,4 +1,6 @@
 """A shard or node that is removed, silent or cut off does no harm to the others, nor to their clients."""
+import pytest
+
 from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
 from testing.resp import encode, error_of, ok, unanswered
@@ -63,6 +65,7 @@ def test_commands_that_wait_for_the_first_shard_leave_a_worker_free(start_shards
     first.resume()
 
 
+@pytest.mark.slow
 def test_deleted_admin_drains_no_shard_through_a_follower_that_is_cut_off(start_shards):
     shards = start_shards(shards=1, args=FAULTS | STEADY)
     first, second = shards.leader(0), shards.add_shard(shards.new_cluster(3))

@@ -77,6 +77,7 @@ def test_a_clone_of_one_file_has_the_keys_of_its_shard(shards, folder, start_nod
     ok(clone.command("SET", key_in(0, 8191), "any slot"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [0, 1])
 def test_a_lost_shard_gets_each_slot_from_the_file_that_has_it(shards, folder, lost):
     other = 1 - lost
@@ -96,6 +97,7 @@ def test_a_lost_shard_gets_each_slot_from_the_file_that_has_it(shards, folder, l
     shards.migrate(lost, other, *gained)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survives", [True, False])
 def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, survives):
     archive, second = ("archive", tmp_path / "archive", "--once"), shards.servers[1]
@@ -206,6 +208,7 @@ def test_a_restore_keeps_arriving_slots_of_a_shard_without_other_keys(start_shar
     wait_until("all keys are served", lambda: shards.count_keys() == len(KEYS))
 
 
+@pytest.mark.slow
 def test_a_backup_from_an_abandoned_history_moves_no_slot(shards, folder, tmp_path):
     shards.migrate(0, 1, 0, 2000)
     succeeded(ctl("backup", tmp_path / "newer", node=shards.leader(0)))
@@ -216,6 +219,7 @@ def test_a_backup_from_an_abandoned_history_moves_no_slot(shards, folder, tmp_pa
     assert contents(shards) == KEYS | {key_in(0, 2000): b"later"}
 
 
+@pytest.mark.slow
 def test_a_lost_shard_that_returns_takes_no_slot_back(start_shards, folder):
     shards = start_shards(3)
     one, two, three = shards.servers
@@ -231,6 +235,7 @@ def test_a_lost_shard_that_returns_takes_no_slot_back(start_shards, folder):
     assert shards.command("GET", key) == b"later"
 
 
+@pytest.mark.slow
 def test_a_backup_from_before_a_shard_takes_no_slot_from_it(start_shards, folder):
     shards = start_shards(1)
     ok(shards.admin("SHARD", "BALANCER", "OFF"))  # This creates the directory.
@@ -248,6 +253,7 @@ def test_a_backup_from_before_a_shard_takes_no_slot_from_it(start_shards, folder
     assert shards.command("GET", key_in(0, 2000)) == b"kept"
 
 
+@pytest.mark.slow
 def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()
@@ -265,6 +271,7 @@ def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path
     assert contents(shards) == without(0, 2000) | {key_in(8192, 10000): b"newer"}
 
 
+@pytest.mark.slow
 def test_the_first_shard_needs_all_others_or_their_loss(shards):
     first, second = shards.servers
     second.kill()

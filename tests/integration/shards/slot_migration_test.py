@@ -1,6 +1,8 @@
 """Migrates slots between running shards, and checks what the keys and their clients notice."""
 import threading
 
+import pytest
+
 from testing.cluster import STEADY, wait_equal
 from testing.resp import RespError, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
@@ -90,6 +92,7 @@ def test_all_types_arrive_with_their_latest_changes(start_shards, chance):
     assert describe(source) == expected
 
 
+@pytest.mark.slow
 def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards):
     shards = start_shards(balanced=False, args={"fault.enabled": "yes"})
     source, target = shards.leader(0), shards.leader(1)

@@ -42,6 +42,7 @@ def result_of(done):
     return [json.loads(line) for line in done.stdout.splitlines()][-1]
 
 
+@pytest.mark.slow
 def test_help_shows_one_subcommand_alone():
     assert ("shard", "spare", "add") in subcommands()
     assert succeeded(ctl("help")) == succeeded(ctl("--help"))
@@ -129,6 +130,7 @@ def answer(text, *words, node):
         os.close(terminal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["remove", "replace", "load-users"])
 def test_a_plan_for_one_cluster_never_runs_on_another(start_cluster, tmp_path, step):
     (tmp_path / "users").write_text("")

@@ -70,6 +70,7 @@ def announce_port(cluster, port):
     return wait_until("one leads", cluster.claimed_leader)
 
 
+@pytest.mark.slow
 def test_nodes_that_announce_one_address_are_refused(node, cluster):
     source = cluster.servers[0]
     announce_port(cluster, source.port)
@@ -77,6 +78,7 @@ def test_nodes_that_announce_one_address_are_refused(node, cluster):
     assert "Kiwi is unchanged" in said and "is not at its address" in said
 
 
+@pytest.mark.slow
 def test_a_foreign_node_at_the_address_of_a_member_is_not_trusted(node, start_cluster, start_reference):
     cluster = start_cluster(STEADY)
     leader = announce_port(cluster, node.port)  # The foreign node leads a cluster of its own.
@@ -350,6 +352,7 @@ def test_unpause_after_a_long_pause_starts_no_failover(node, master, replica):
     assert down_after_ms(sentinel) == 5000 and "+sdown master" not in sentinel.log.read_text()
 
 
+@pytest.mark.slow
 def test_unpause_asks_before_it_releases_other_shards(node, start_reference):
     masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
     form_valkey_cluster(masters, [(0, 99), (100, SLOTS - 1)])
@@ -580,6 +583,7 @@ def test_an_interrupt_keeps_unpause_from_releasing_the_source(node, master, repl
     assert holds_writes(master)
 
 
+@pytest.mark.slow
 def test_a_master_may_close_its_idle_connection(node, start_reference):
     masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
     form_valkey_cluster(masters, [(0, SLOTS // 2 - 1), (SLOTS // 2, SLOTS - 1)])

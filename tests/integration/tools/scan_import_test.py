@@ -99,6 +99,7 @@ def test_a_last_rescan_holds_no_expiry_time_again(node, start_node):
     assert 0 < node.command("TTL", "x") <= 600
 
 
+@pytest.mark.slow
 def test_a_source_that_cannot_pause_must_be_quiet(node, source, tmp_path):
     url = managed_url([source], "client|pause")
     assert "use --follow instead" in refusal(ctl("import", "--cutover", url, node=node))
