@@ -44,7 +44,7 @@ class LoginThrottle {
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
-// A connection that may be evicted to make room for a new one.
+// A connection that may be evicted in favor of a new one.
 struct Evictable {
   enum class Stage : uint8_t { kSilent, kTalking, kLoggedIn };
 

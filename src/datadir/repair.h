@@ -1,4 +1,4 @@
-// Moves damaged data aside, so that a node can start without them (docs/decisions/049). The files
+// Moves damaged files aside, so that a node can start without them (docs/decisions/049). The files
 // go to quarantine/<number>/ in the data directory. At most two such folders are kept.
 //
 // The DataLabel records each step of a member's repair, so a crash at any moment is harmless:
@@ -6,7 +6,7 @@
 //   after              label                     meaning
 //   BeginRepair        quarantining, repairing   the files are being moved
 //   FinishQuarantine   beginning, repairing      an empty log and state are being created
-//   the start          complete, repairing       the node waits for a snapshot, and does not vote
+//   startup            complete, repairing       the node waits for a snapshot, and does not vote
 //   catching up        complete
 //
 // The caller must hold the directory's lock.

@@ -662,8 +662,8 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
 
-  // The old writer may hold references to the old keys, so destroy it before loading the new ones,
-  // while no stripe lock is held.
+  // The old writer may hold references to the old keys, so destroy it before loading the new keys.
+  // No stripe lock may be held while it is destroyed.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
     const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);

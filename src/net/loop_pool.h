@@ -44,8 +44,8 @@ class LoopPool {
   // been assigned their share of the connections. When shrinking, returns at once; Maintain stops
   // the surplus loops once they are empty.
   Status Resize(int loops);
-  // Moves connections off the loops that are being removed, and stops those loops once they are
-  // empty. Call this a few times per second while size() and alive() differ.
+  // Asks the connections on loops that are being removed to move, and stops those loops once they
+  // are empty. Call this a few times per second while size() and alive() differ.
   void Maintain();
   void Stop();  // stops all loops and closes their connections. Idempotent.
 

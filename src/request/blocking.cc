@@ -672,8 +672,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const Found found =
       slot == keyspace::SlotState::kServed ? FindResult(batch, request, db) : Found::kNothing;
   const bool has_result = found != Found::kNothing;
-  // During CLIENT PAUSE, the dispatcher holds back only new writes. A write command that blocked
-  // before the pause must be held back here, even if its key now has an element.
+  // During CLIENT PAUSE, the dispatcher pauses only new writes. A write command that blocked
+  // before the pause must be paused here, even if its key now has an element.
   batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
                       dispatcher_->paused();
   const bool ready = has_result && !batch.wait.paused;

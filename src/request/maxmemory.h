@@ -103,7 +103,7 @@ class Evictor {
   // maxmemory. Both return false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Evicts keys to make room for a write that adds `bytes`. If memory use is far above the limit,
+  // Evicts keys so that a write that adds `bytes` fits. If memory use is far above the limit,
   // frees only a little more than `bytes`, and leaves the rest of the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
   // Evicts keys for about a millisecond, aiming for slightly below maxmemory. `expired_bytes` is

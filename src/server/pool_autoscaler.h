@@ -73,7 +73,9 @@ class PoolAutoscaler {
   scheduler::Scaler scaler_ KIWI_GUARDED_BY(mu_);
   scheduler::Observation seen_ KIWI_GUARDED_BY(mu_);
   scheduler::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
-  int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // The last response time.
+  // The response latency of the previous sample, reused if requests are in flight but none has
+  // finished.
+  int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;
   // The workers' total task count at the last sample.
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;
   // The last time at which a task finished or the queue was empty.

@@ -171,7 +171,7 @@ class Pubsub final : public commands::PubsubView {
   // Sets whether the log records that are applied next were submitted by a client of this process.
   // Only messages from such records are relayed to other shards.
   void SetOwnRecords(bool own) { own_records_ = own; }
-  // Called when the current entry changes an ACL user. Makes other nodes hold back this node's
+  // Called when the current entry changes an ACL user. Makes other nodes delay this node's
   // later messages until they have applied the entry, because it may disconnect subscribers that
   // must not receive those messages.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }

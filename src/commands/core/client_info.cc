@@ -118,7 +118,7 @@ std::string FormatClientInfo(const ClientInfo& client) {
   out.Number("multi-mem", client.queued_bytes);
   out.Number("rbs", client.reply_buffer_bytes);
   out.Number("rbp", client.reply_buffer_peak);
-  out.Number("obl", 0);  // All unsent output is in blocks.
+  out.Number("obl", 0);  // Kiwi reports all unsent output under oll and omem.
   out.Number("oll", client.unsent_replies);
   out.Number("omem", client.unsent_bytes);
   out.Number("tot-mem", client.memory_bytes);

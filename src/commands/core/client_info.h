@@ -65,7 +65,7 @@ struct ClientInfo {
   size_t queued_bytes = 0;    // Commands queued by MULTI.
   size_t reply_buffer_bytes = 0;
   size_t reply_buffer_peak = 0;
-  size_t unsent_replies = 0;  // Output blocks, not counting the reply buffer.
+  size_t unsent_replies = 0;  // Reported as oll: 1 if any output is unsent, otherwise 0.
   size_t unsent_bytes = 0;
   size_t memory_bytes = 0;  // All buffers, and the connection itself.
   uint64_t input_bytes = 0;

@@ -114,7 +114,7 @@ class ScriptHost final : public lua::Host {
   // Find.
   const Command* Find(Args* args);
   // Returns an error message if the script may not call the command, and otherwise an empty string.
-  // Sets *denied if the reason is a missing ACL permission.
+  // Sets *denied if AclPermissions::Check refuses the call.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);
   // Returns false if the run must be abandoned.
   bool CheckAndRun(Args args, resp::ReplyWriter& reply);

@@ -142,8 +142,8 @@ class ImportTarget {
   // Prints the totals on standard output.
   void Summarize() const;
 
-  // Sets a callback that runs about once a second while the import is waiting for the target
-  // cluster. The callback must not send commands to that cluster.
+  // Sets a callback that runs about once a second while the import is sending to, or waiting
+  // for, the target cluster. The callback must not send commands to that cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;

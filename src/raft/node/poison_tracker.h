@@ -168,7 +168,8 @@ class PoisonTracker {
   Term seen_term_ = 0;
   LogIndex poison_skip_index_ = 0;
   Term poison_skip_term_ = 0;
-  // Index of the first poison record whose skip entry is not applied yet, or 0 if none was skipped.
+  // Log index of the earliest record that the pending skip entries skip, or 0 if no record was ever
+  // skipped. Stale once poison_skip_index_ has been applied.
   LogIndex first_skipped_ = 0;
   bool stuck_ = false;  // True if stuck at the record last_run_.position.
   bool executed_poison_ = false;
