@@ -53,7 +53,7 @@ if [[ ! -e $policy ]]; then
 fi
 
 apt=(env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 -o Acquire::Retries=3)
-as_root "${apt[@]}" -q update || echo "Some package sources could not be updated; going on with the others." >&2
+as_root "${apt[@]}" -q update || echo "Some package sources could not be updated; continuing with the others." >&2
 output=$(as_root "${apt[@]}" install -y --no-remove --no-install-recommends "${missing[@]}" 2>&1 </dev/null) ||
   die "apt-get install failed:
 $output"

@@ -48,7 +48,7 @@ class Dialogue {
  public:
   virtual ~Dialogue() = default;
   virtual void Start(std::string* out) = 0;
-  // Consumes what is complete of `in`; may go on with new requests.
+  // Consumes what is complete of `in`; may continue with new requests.
   virtual void Read(std::string* in, std::string* out, LoadStats* stats) = 0;
 };
 

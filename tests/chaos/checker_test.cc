@@ -95,7 +95,7 @@ TEST(CheckerTest, ALostAcknowledgedWrite) {
 }
 
 TEST(CheckerTest, SplitBrain) {
-  // Two sides go on for themselves, each consistent.
+  // Two sides continue for themselves, each consistent.
   ExpectBad(
       "1 10 20 k SET =left1 -> OK\n"
       "1 30 40 k GET -> =left1\n"

@@ -193,7 +193,7 @@ class SyncFails(OneNode):
                 self.load.await_more(20)
                 self.machine.order("fail", self.chance.randint(1, 10))
             goal, failures = self.load.count() + 40, self.load.failures + 10
-            wait_until("writes go on, or keep failing",
+            wait_until("writes continue, or keep failing",
                        lambda: self.load.count() >= goal or self.machine.has_image and self.load.failures >= failures)
 
 

@@ -31,7 +31,7 @@ class PoisonSimulation {
     for (int i = 0; i < 3000; ++i) Step();
     healing_ = true;
     for (int i = 0; !Healed(); ++i) {
-      if (i == 200'000) throw Violation("poison: the healed cluster does not go on");
+      if (i == 200'000) throw Violation("poison: the healed cluster does not continue");
       Step();
     }
   }

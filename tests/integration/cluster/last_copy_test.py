@@ -40,7 +40,7 @@ def test_nobody_gives_up_its_data_for_a_donor_that_cannot_load_its_own(cluster):
     assert donor.command("GET", "key") == b"precious"
 
 
-def test_the_last_survivor_goes_on_from_the_checkpoint_in_its_quarantine(cluster):
+def test_the_last_survivor_continues_from_the_checkpoint_in_its_quarantine(cluster):
     save_everywhere(cluster)
     for server in cluster.servers:
         server.stop()

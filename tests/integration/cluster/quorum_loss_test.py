@@ -24,7 +24,7 @@ def wipe(server):
     server.start(wait=False)
 
 
-def lose_majority(cluster):
+def lose_quorum(cluster):
     """Returns the survivor, and then the killed nodes."""
     survivor, lost = cluster.wait_serving(), cluster.followers()
     ok(survivor.command("SET", "key", "precious"))
@@ -69,7 +69,7 @@ def test_one_command_recovers_from_the_survivor_and_fences_old_disks(start_clust
 @pytest.mark.slow
 @pytest.mark.parametrize("line", ["raft.initial-members", "raft.join"])
 def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, line):
-    survivor, *lost = lose_majority(cluster)
+    survivor, *lost = lose_quorum(cluster)
     if line == "raft.join":
         for server in cluster.servers:
             server.args[line] = re.sub(r"\d@", "", server.args.pop("raft.initial-members"))
@@ -85,7 +85,7 @@ def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, 
 
 @pytest.mark.slow
 def test_nothing_changes_without_consent_to_the_present_plan(cluster):
-    survivor, first, second = lose_majority(cluster)
+    survivor, first, second = lose_quorum(cluster)
     plan = re.search(r"--plan (\w+)", refusal(try_recover([survivor])))[1]
     assert "does not have the hash" in refusal(try_recover([survivor], "--plan", plan, "--empty"))
     assert "generation 1, not 2" in refusal(try_recover([survivor], "--yes", "--generation", 2))
@@ -131,7 +131,7 @@ def test_a_plan_that_has_waited_does_not_end_a_later_generation(node):
     assert node.command("GET", "key") == b"of generation 2"
 
 
-def test_a_majority_that_may_have_lost_the_end_of_its_log_goes_on(start_cluster):
+def test_a_majority_that_may_have_lost_the_end_of_its_log_continues(start_cluster):
     cluster = start_cluster({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
     ok(cluster.wait_serving().command("SET", "key", 1))
     ok(cluster.leader().command("SAVE"))
@@ -166,7 +166,7 @@ def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path
     assert [server.command("GET", "key") for server in cluster.servers] == [b"first history"] * 3
 
 
-def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
+def test_a_single_node_with_a_damaged_log_continues_from_its_checkpoint(node):
     ok(node.command("SET", "saved", 1))
     ok(node.command("SAVE"))
     ok(node.command("SET", "later", 1))

@@ -311,7 +311,7 @@ def test_a_handover_redirects_the_blocked_clients_of_cluster_mode(start_cluster)
         for client in redirected:
             assert re.fullmatch(rf"MOVED \d+ 127.0.0.1:{followers[0].port}", client.read())
         ok(followers[0].command("XADD", "s", "1-1", "f", "v"))
-        assert reader.read() == [[b"s", [[b"1-1", [b"f", b"v"]]]]], "a replica goes on serving reads"
+        assert reader.read() == [[b"s", [[b"1-1", [b"f", b"v"]]]]], "a replica keeps serving reads"
 
 
 @pytest.mark.slow

@@ -251,7 +251,7 @@ def test_a_cluster_that_has_lost_writes_does_not_continue_the_archive(start_node
     assert "lost committed writes" in ctl("archive", archive, node=rolled_back).stderr
 
 
-def test_the_archiver_goes_on_after_a_recovery_and_keeps_the_histories_apart(node, archive):
+def test_the_archiver_continues_after_a_recovery_and_keeps_the_histories_apart(node, archive):
     def flush():
         ok(node.command("FLUSHALL"))
         return wait_until("it is archived", lambda: said() and listed(archive, "--command", "flushall"))[0].split()[0]

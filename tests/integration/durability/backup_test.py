@@ -78,7 +78,7 @@ def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, ar
             wait_until("writes flow", lambda: min(load.acknowledged) > 200)
             before = list(load.acknowledged)
             file = backup(node, tmp_path / "monday")
-            wait_until("writes go on", lambda: min(
+            wait_until("writes continue", lambda: min(
                 a - b for a, b in zip(load.acknowledged, before)) > 50, 60)
         # The load has ended, so the next backup must equal the server's data.
         second = tmp_path / "tuesday"

@@ -137,7 +137,7 @@ def test_a_node_with_writes_that_a_recovery_lost_is_fenced(cluster, compacted):
     for node in others:
         wait_until("the log may be truncated", lambda n=node: part(n) == "log_maybe_truncated")
     recover(others)
-    wait_until("the two go on", lambda: others[0].ask("SET", "after", "yes") == "OK")
+    wait_until("the two continue", lambda: others[0].ask("SET", "after", "yes") == "OK")
     assert others[0].ask("GET", "lost99") is None
 
     keeper.start(wait=False)

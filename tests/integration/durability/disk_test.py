@@ -45,7 +45,7 @@ def write_state(node):
         return str(client.command("SET", "probe", random.randbytes(500_000)))
 
 
-def reads_go_on(node):
+def reads_continue(node):
     with node.client(timeout=5) as client:
         reply = client.command("GET", "kept")
         assert reply == b"from before", f"a read during the fault: {reply!r}"
@@ -64,11 +64,11 @@ def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
     text = wait_until("writes are refused", lambda: refusal(node), 20, 0.005)
     assert len(text) > 30, f"not a clear error: {text}"
     for _ in range(20):
-        reads_go_on(node)
+        reads_continue(node)
     inject(node, *end)
     wait_until("writes are taken again", lambda: write_state(node) == "OK", 20, 0.05)
     mark = [w.acked for w in writers]
-    wait_until("the load goes on", lambda: all(w.acked > m + 500 for w, m in zip(writers, mark)))
+    wait_until("the load continues", lambda: all(w.acked > m + 500 for w, m in zip(writers, mark)))
     node.kill()
     join_all(writers, 30)
     node.start()

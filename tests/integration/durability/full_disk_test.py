@@ -58,12 +58,12 @@ def writers_at(*nodes):
     return writers
 
 
-def goes_on(writers, count=300):
+def continues(writers, count=300):
     """Waits until writes are accepted again after being refused."""
     def taken():
         return [w.acked - len(w.skipped) for w in writers]
     before = taken()
-    wait_until("the load goes on", lambda: all(now > was + count for now, was in zip(taken(), before)), 40)
+    wait_until("the load continues", lambda: all(now > was + count for now, was in zip(taken(), before)), 40)
 
 
 def judge(writers, node):
@@ -133,7 +133,7 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
         wait_until("writes are refused", lambda: write_state().startswith("MISCONF"), 20, 0.01)
         server.disk.give_back()
         wait_until("writes are taken again", lambda: write_state() == "OK", 20, 0.01)
-        goes_on(writers)
+        continues(writers)
     with server.client() as client:
         wait_until("a checkpoint is written", lambda: client.command("SAVE") == "OK", 20, 0.1)
     server.kill()
@@ -254,13 +254,13 @@ def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     node.disk.fill()
     refused = wait_until("its clients are refused", lambda: re.match("MISCONF.*", write_state(node)), 30, 0.05)
     assert len(refused[0]) > 30, f"not a clear error: {refused[0]}"
-    goes_on(writers[:1])
+    continues(writers[:1])
     assert cluster.leader() is leader
     wait_until("its status says why",
                lambda: "space" in node.status().get("storage_error", "").lower(), 30, 0.05)
     node.disk.give_back()
     wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
-    goes_on(writers)
+    continues(writers)
     judge(writers, leader)
     wait_equal(cluster.servers)
 
@@ -275,10 +275,10 @@ def test_a_full_leader_hands_over(cluster):
     node.disk.fill()
     wait_until("another leads",
                lambda: write_state(others[0]) == "OK" and any(n.leads() for n in others), 30, 0.05)
-    goes_on(writers[1:])
+    continues(writers[1:])
     node.disk.give_back()
     wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
-    goes_on(writers)
+    continues(writers)
     judge(writers, others[0])
     wait_equal(cluster.servers)
 

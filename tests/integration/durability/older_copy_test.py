@@ -52,7 +52,7 @@ def test_an_intact_node_keeps_its_writes_until_a_recovery(start_cluster, tmp_pat
     intact.kill()
     put_back(rolled_back, tmp_path / "copy")
     behind.start(wait=False)
-    wait_until("the two go on", lambda: behind.ask("SET", "later", 1) == "OK")
+    wait_until("the two continue", lambda: behind.ask("SET", "later", 1) == "OK")
     intact.start(wait=False)
 
     wait_until("it reports the divergence", lambda: part(intact) == "log_diverged")

@@ -30,7 +30,7 @@ def field_of_client(client, name, field):
 
 
 def test_clients_leave_descriptors_to_storage():
-    """With few descriptors maxclients is lowered, surplus clients are told so, and writes go on."""
+    """With few descriptors maxclients is lowered, surplus clients are told so, and writes continue."""
     with FewFiles() as server:
         writer = server.client(PATIENCE)
         lowered = int(writer.command("CONFIG", "GET", "maxclients")[1])

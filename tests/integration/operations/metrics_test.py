@@ -131,7 +131,7 @@ def test_stages_add_up_to_the_total_latency():
         client.command("GET", "k")
     families = scrape(port)
     assert value(families, "kiwi_batch_seconds", "_count", priority="normal") == before
-    assert value(families, "kiwi_commands_total", command="get") == 900, "others go on"
+    assert value(families, "kiwi_commands_total", command="get") == 900, "others continue"
 
 
 def test_priorities_have_series_of_their_own():

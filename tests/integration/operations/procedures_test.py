@@ -104,7 +104,7 @@ class Operator:
     def replace(self, cluster):
         self.ctl(cluster.leader(), "replace", "--yes", cluster.followers()[0].id)
 
-    def lose_majority(self, cluster):
+    def lose_quorum(self, cluster):
         survivor, (wiped, old) = cluster.leader(), cluster.followers()
         old.kill()
         self.wipe([wiped])
@@ -116,7 +116,7 @@ class Operator:
 
 ANY = [Operator.restore, Operator.lose_all_disks, Operator.undo_flush]
 OF_ONE = [*ANY, Operator.damage_log]
-OF_THREE = [*ANY, Operator.lose_disk, Operator.replace, Operator.lose_majority]
+OF_THREE = [*ANY, Operator.lose_disk, Operator.replace, Operator.lose_quorum]
 
 
 @pytest.mark.parametrize("size", [1, 3])

@@ -134,7 +134,7 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
 
         # High continues, and so does Critical work: its writes are committed and applied.
         acked = loads["high"].acked
-        wait_until("high writes go on", lambda: loads["high"].acked > acked + 3)
+        wait_until("high writes continue", lambda: loads["high"].acked > acked + 3)
         assert int(info(operator, "raft")["raft_applied_index"]) > applied
         assert loads["high"].refusals == 0 and states(operator)[0] == "closed"
         # An operator can connect and act although the breaker of that level is open.
@@ -328,7 +328,7 @@ def test_weights_starve_nobody(start_node):
     def share_of_low():
         wait_until("high runs", lambda: high.failure or high.done > 50)
         begin = high.done, low.done
-        wait_until("high goes on", lambda: high.failure or high.done > begin[0] + 400)
+        wait_until("high continues", lambda: high.failure or high.done > begin[0] + 400)
         return (low.done - begin[1]) / (high.done - begin[0])
 
     strict = share_of_low()

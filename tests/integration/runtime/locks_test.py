@@ -40,7 +40,7 @@ class Holder:
         self.control.close()
 
 
-def test_readers_go_on_beside_a_waiting_write(start_node):
+def test_readers_continue_beside_a_waiting_write(start_node):
     """A write waits for the long reader; PING, new connections, and reads of any stripe do not."""
     node = start_node(FIXED_POOLS)
     setup = node.client()

@@ -117,7 +117,7 @@ def migrate_under_load(shards, kind, size):
         wait_until("the migration has ended", lambda: migrations(source)[0]["state"] in ENDED, 600, 0.05)
         took_s, written_meanwhile = time.monotonic() - began, written - written_before
         await_migration(source, "success")
-        wait_until("the load goes on", lambda: written > written_before + written_meanwhile + 10)
+        wait_until("the load continues", lambda: written > written_before + written_meanwhile + 10)
     finally:
         stop.set()
         join_all([writer])

@@ -210,7 +210,7 @@ def test_removal_waits_for_a_shard_that_has_no_leader(start_shards):
     wait_until("shard 2 is removed", lambda: shards.admin("SHARD", "REMOVE", 2) == "OK")
 
 
-def test_other_shards_go_on_without_the_first():
+def test_other_shards_continue_without_the_first():
     shards = Shards(shards=2, args=STEADY).start()
     large = shards.add_shard(shards.new_cluster(nodes=3))
     shards.migrate(1, 2, 12000, SLOTS - 1)

@@ -254,7 +254,7 @@ def test_a_backup_from_before_a_shard_takes_no_slot_from_it(start_shards, folder
 
 
 @pytest.mark.slow
-def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
+def test_an_older_copy_continues_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()
     shutil.copytree(server.folder, tmp_path / "copy")

@@ -225,7 +225,7 @@ def test_a_long_comparison_starts_no_failover(node, master, replica, tmp_path):
             return int(info(master, "commandstats")["cmdstat_client|pause"].split(",")[0].removeprefix("calls="))
 
         goal = renewals() + 20  # These take twice as long as the Sentinel waits.
-        wait_until("the pause goes on", lambda: renewals() > goal, pause=0.2)
+        wait_until("the pause continues", lambda: renewals() > goal, pause=0.2)
         ok(node.command("CLIENT", "UNPAUSE"))
         assert running.wait() == 0
     assert "+sdown master" not in sentinel.log.read_text()

@@ -1,4 +1,4 @@
-"""kiwi-ctl import: the data of a redis-server moves to Kiwi, from its RDB file and while clients go on writing."""
+"""kiwi-ctl import: the data of a redis-server moves to Kiwi, from its RDB file and while clients keep writing."""
 import contextlib
 import pathlib
 import re

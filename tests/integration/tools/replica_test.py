@@ -103,7 +103,7 @@ def test_a_replica_resumes_with_a_partial_sync(node, start_reference, client):
     writer, generator = redis_diff.Client(node.port, 2), Generator(8)
     random_commands(writer, generator, 500)
     follow(redis, node)
-    assert synchronizations(client) == (1, 0, 1), "it has asked whether it may go on with its own data"
+    assert synchronizations(client) == (1, 0, 1), "it has asked whether it may continue with its own data"
     for i in range(3):
         random_commands(writer, generator, 200)
         cut_off(client, replica, redis, lambda: random_commands(writer, generator, 300))

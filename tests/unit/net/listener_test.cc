@@ -149,7 +149,7 @@ TEST_F(ListenerTest, ReplacesOnlyStaleSocketFile) {
   Listener second(&loop_, options, Greet());
   const Status status = second.Start();
   EXPECT_NE(status.message().find("another server listens"), std::string_view::npos);
-  EXPECT_EQ(ConnectUnix(options.unix_socket).Receive(5), "unix ") << "the first one goes on";
+  EXPECT_EQ(ConnectUnix(options.unix_socket).Receive(5), "unix ") << "the first one continues";
 
   options.unix_socket = dir_.Child("file");
   {

@@ -13,11 +13,11 @@ int64_t SpunNs(Spinning& spinning, int events, int64_t distance_ns, int64_t* now
   int64_t spun_ns = 0;
   for (int i = 0; i < events; ++i) {
     const int64_t next_ns = *now_ns + distance_ns;
-    bool goes_on = spinning.KeepPolling(/*had_event=*/true, *now_ns);
-    while (goes_on && *now_ns + kPollNs < next_ns) {
+    bool continues = spinning.KeepPolling(/*had_event=*/true, *now_ns);
+    while (continues && *now_ns + kPollNs < next_ns) {
       *now_ns += kPollNs;
       spun_ns += kPollNs;
-      goes_on = spinning.KeepPolling(/*had_event=*/false, *now_ns);
+      continues = spinning.KeepPolling(/*had_event=*/false, *now_ns);
     }
     *now_ns = next_ns;
   }

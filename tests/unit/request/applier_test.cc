@@ -194,7 +194,7 @@ TEST_F(ApplierTest, NonBlockingApplyStopsWhenCheckpointFallsBehind) {
   EXPECT_EQ(applier_.Apply(many, {}, MayBlock::kNo).code(), StatusCode::kBusy) << "still";
   EXPECT_EQ(checkpointer_.progress().bytes_written, 0u);
 
-  EXPECT_TRUE(applier_.Apply(many, {}, MayBlock::kYes).ok()) << "a worker goes on from there";
+  EXPECT_TRUE(applier_.Apply(many, {}, MayBlock::kYes).ok()) << "a worker continues from there";
   EXPECT_TRUE(IsNew(kKeys - 1));
   EXPECT_TRUE(IsNew(kKeys - 1));
 

@@ -75,7 +75,8 @@ TEST_F(ReplicatedClock, SurvivesARestartAfterCompactionWithTheWallClockSetBack) 
   EXPECT_TRUE(Exists("again"));
   clock_.AdvanceMs(10);
   EXPECT_EQ(Write({"set", "other", "v"}), "+OK\r\n");
-  EXPECT_FALSE(Exists("again")) << "time goes on, although the wall clock has not come there again";
+  EXPECT_FALSE(Exists("again"))
+      << "time continues, although the wall clock has not come there again";
 }
 
 TEST_F(ReplicatedClock, SurvivesARestartThatReplaysTheLog) {

@@ -40,7 +40,7 @@ TEST_F(ThreadBlocksTest, KeepsCountsOfEndedThread) {
   EXPECT_EQ(Total(), 3U);
   RecordOnAThread(4);
   EXPECT_EQ(Total(), 7U);
-  EXPECT_EQ(Count(), 1U) << "the second thread goes on with the first one's block";
+  EXPECT_EQ(Count(), 1U) << "the second thread continues with the first one's block";
 }
 
 TEST_F(ThreadBlocksTest, ConcurrentThreadsGetSeparateBlocks) {

@@ -107,14 +107,14 @@ TEST(WorkerPool, StopLeavesQueuedTasksAlone) {
 class Holding {
  public:
   bool Held() const { return held_; }
-  void LetGo() { go_on_ = true; }
+  void LetGo() { released_ = true; }
   Task* task() { return &task_; }
 
  private:
-  std::atomic<bool> held_{false}, go_on_{false};
+  std::atomic<bool> held_{false}, released_{false};
   Call task_{[this] {
     held_ = true;
-    while (!go_on_) std::this_thread::yield();
+    while (!released_) std::this_thread::yield();
   }};
 };
 

@@ -312,7 +312,7 @@ TEST_F(SegmentLogTest, FullDiskFailsWritesUntilResumed) {
   EXPECT_GE(last, 100u) << "the prepared segments can still be used";
   EXPECT_FALSE(Append(log.get(), MakeSegmentEntry(last + 1, 1, 1)).ok())
       << "until the log is resumed";
-  EXPECT_EQ(log->Entries(1, last + 1, kNoLimit)->size(), last) << "reads go on";
+  EXPECT_EQ(log->Entries(1, last + 1, kNoLimit)->size(), last) << "reads continue";
   EXPECT_EQ(log->Resume().code(), StatusCode::kNoSpace);
   EXPECT_FALSE(Append(log.get(), MakeSegmentEntry(last + 1, 1, 1)).ok());
   fault_fs.faults().UnlimitSpace();

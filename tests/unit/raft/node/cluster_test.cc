@@ -259,7 +259,7 @@ TEST(ClusterTest, HandoverLosesNoWrite) {
   EXPECT_FALSE(group.node(old).is_leader());
   group.WaitForLeader(old);
   const int before = applied;
-  WaitUntil([&] { return applied > before + 20; }, "writes go on");
+  WaitUntil([&] { return applied > before + 20; }, "writes continue");
   stop = true;
   client.join();
 }

@@ -372,7 +372,7 @@ TEST_P(NodeTest, RecoversFromFullDisk) {
   Propose(*node, refused);
   WaitUntil([&] { return refused.failed.load(); }, "later writes are refused");
   EXPECT_EQ(refused.error(), ProposalError::kStorage);
-  EXPECT_TRUE(node->ReadAllowed()) << "reads go on";
+  EXPECT_TRUE(node->ReadAllowed()) << "reads continue";
 
   storage_.Fail(false);
   WaitUntil([&] { return !node->storage_failed(); }, "the node takes writes again");

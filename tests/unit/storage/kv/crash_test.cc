@@ -322,7 +322,7 @@ TEST_P(Crash, FullDiskRefusesWritesUntilThereIsSpace) {
   EXPECT_EQ(Get("a"), "1");
   EXPECT_EQ(Consecutive(), written);
   EXPECT_FALSE(backend_->Resume().ok());
-  EXPECT_EQ(Get("a"), "1") << "reads go on after a Resume that failed";
+  EXPECT_EQ(Get("a"), "1") << "reads continue after a Resume that failed";
 
   fault_fs_.faults().UnlimitSpace();
   const Status resumed = backend_->Resume();
