@@ -1,8 +1,8 @@
 # The one entry point, for people and for CI. `make` lists the targets.
 SHELL := /bin/bash
 JOBS ?= $(shell nproc)
-# Tests mostly wait for elections, syncs and timeouts, so two of them share a core.
-TEST_JOBS ?= $(shell echo $$((2 * $(JOBS))))
+# Tests mostly wait for elections, syncs and timeouts, so five of them share two cores.
+TEST_JOBS ?= $(shell echo $$((5 * $(JOBS) / 2)))
 CONF ?= conf/kiwi.conf
 export WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
@@ -101,12 +101,12 @@ test-shards: build ## run all tests of shards, including the long ones (SEED=7 T
 	@deps/peers.sh
 	@$(SOAK) tests/integration/shards
 
-test-asan: ## run the unit and command tests and a slice of the matrix under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
+test-asan: ## run the unit and command tests and a slice of the matrix under AddressSanitizer and UBSan (CELLS=1200 TESTS=tests/integration/cluster)
 test-tsan: ## run the unit and command tests under ThreadSanitizer
 test-asan test-tsan: export ASAN_OPTIONS ?= detect_stack_use_after_return=1
 # Objects of the keyspace hold their pointers unaligned, and a stopping server does not free them.
 test-asan: export LSAN_OPTIONS = use_unaligned=1
-test-asan: MATRIX = tests/integration/matrix --cells=1200
+test-asan: MATRIX = tests/integration/matrix $(addprefix --cells=,$(CELLS))
 test-asan test-tsan: export UBSAN_OPTIONS = print_stacktrace=1
 test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 die_after_fork=0 suppressions=$(CURDIR)/utils/tsan.supp
 test-asan test-tsan: test-%: test-deps configure-%

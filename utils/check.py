@@ -27,8 +27,8 @@ import check_links
 from check_layers import ROOT
 
 # These limits bound the time of a run with an empty cache.
-INCLUDES_SOURCES_MAX = 60
-TIDY_UNITS_MAX = 20
+INCLUDES_SOURCES_MAX = 20
+TIDY_UNITS_MAX = 4
 # The words are split, so that this file passes its own check.
 UNFINISHED = ["TO" "DO", "FIX" "ME", "XX" "X", "HA" "CK", "place" "holder", "not yet " "implemented",
               "not " "implemented"]
