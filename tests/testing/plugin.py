@@ -39,8 +39,10 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     paths.build_dir = config.option.build_dir.resolve()
     Server.tls_by_default = config.option.tls
-    # A shell starts background jobs with SIGINT ignored, and the programs under test would inherit that.
+    # A shell starts background jobs with SIGINT ignored, and nohup ignores SIGHUP. The programs under test would
+    # inherit that.
     if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGHUP, signal.SIG_DFL)
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Some tests open more connections than the usual soft limit of 1024 descriptors allows.
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -132,7 +132,7 @@ def test_a_lagging_follower_takes_no_revoked_login(cluster):
     ok(admin.command("CONFIG", "SET", "requirepass", "pw"))
 
     unauthenticated = [send(follower.client(), command) for command in
-                 [("SET", "a", 1), ("GET", "a"), ("SUBSCRIBE", "news"), ("MONITOR",), ("CONFIG", "GET", "dir")]]
+                       [("SET", "a", 1), ("GET", "a"), ("SUBSCRIBE", "news"), ("MONITOR",), ("CONFIG", "GET", "dir")]]
     old = [send(follower.client(), command) for command in [("AUTH", "app", "old"), ("HELLO", 2, "AUTH", "app", "old")]]
     new = send(follower.client(), ("AUTH", "app", "new"))
     send(reset, ("RESET",), ("SET", "a", 1))

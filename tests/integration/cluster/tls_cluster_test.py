@@ -227,7 +227,7 @@ def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason
 def test_a_node_tells_nothing_to_an_impostor(tmp_path, fault, reason):
     ca = certificates.CA(tmp_path, "other") if fault == "foreign" else certificates.shared_ca()
     shown = ca.issue("impostor", ["127.0.0.9" if fault == "name" else "127.0.0.1"],
-                            days=-1 if fault == "expired" else 1)
+                     days=-1 if fault == "expired" else 1)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(shown.cert, shown.key)
     with listening_as_member(tls=True) as (node, listener):
@@ -268,7 +268,6 @@ def test_a_thousand_stalled_handshakes_cause_no_election(start_cluster):
         cluster.wait_serving()
 
 
-@pytest.mark.slow
 def test_a_running_cluster_turns_tls_on_as_the_guide_says(start_cluster):
     guide = (paths.ROOT / "docs" / "guides" / "tls.md").read_text().split("## Turn TLS on in a running cluster")[1]
     files = re.findall(r"```ini\n(.*?)```", guide, re.S)

@@ -438,7 +438,6 @@ def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_clu
             wait_until(f"{node} has the data", lambda: node.ask("DEBUG", "DIGEST") == expected)
 
 
-@pytest.mark.slow
 def test_the_guide_undoes_a_flush(tmp_path):
     machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
     for machine in (1, 2, 3):

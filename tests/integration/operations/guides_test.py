@@ -116,7 +116,6 @@ def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
                 reader.follow(page, *step)
 
 
-@pytest.mark.slow
 def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
     options = [f"--{name}={value}" for name, value in STEADY.items()]
     with (LocalCluster(tmp_path, *options, flags=["--shards", 3], size=9) as cluster,

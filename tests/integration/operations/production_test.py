@@ -11,8 +11,6 @@ import re
 import signal
 import subprocess
 
-import pytest
-
 from testing import paths
 from testing.documents import pattern
 from testing.ports import free_port
@@ -129,7 +127,6 @@ class Site:
                 self.follow(machine, command.replace("http://127.0.0.1", secure), *shown)
 
 
-@pytest.mark.slow
 def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path, stack)

@@ -1,6 +1,4 @@
 """Follows docs/operations.md: runs its commands one by one and compares what they show."""
-import pytest
-
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.wait import wait_until
 
@@ -19,7 +17,6 @@ def prepare(machines, section):
             machines.ask(1, "SET", "fills", "x" * 1_000_000)
 
 
-@pytest.mark.slow
 def test_the_runbook_shows_what_its_commands_print(tmp_path):
     page = Page(OPERATIONS.read_text())
     machines = Machines(tmp_path, page.conf)

@@ -172,7 +172,7 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
         wait_until(f"{count} loops run", lambda: loops_are(control, count), 60, 0.02)
         before = [crowd.rounds() for crowd in crowds]
         wait_until("all continue", lambda: all(c.failure or c.rounds() > b + 50
-                                            for c, b in zip(crowds, before)), 60)
+                                               for c, b in zip(crowds, before)), 60)
         for crowd in crowds:
             crowd.check()
     for crowd in crowds:
