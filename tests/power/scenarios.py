@@ -670,7 +670,7 @@ class Deposed(ThreeNodes):
         self.machine.settle()
         ok(old.command("FAULT.CLEAR"))
         await_reply(old, "GET", "committed")
-        await_reply(old, "SAVE")
+        await_reply(old, "RAFT.CHECKPOINT")
 
     def check(self, when):
         self.check_servers(when, *self.nodes)
@@ -739,7 +739,7 @@ class Migration(Scenario):
         self.nodes = shards.servers + second.servers
         for key in self.KEYS:
             await_reply(self.nodes[0], "SET", key, "x" * self.VALUE_BYTES)
-        ok(self.nodes[0].command("SAVE"))
+        ok(self.nodes[0].command("RAFT.CHECKPOINT"))
         self.machine.settle()
         shards.add_shard(second)
         shards.migrate(0, 1, SLOTS // 2, SLOTS - 1)

@@ -111,7 +111,7 @@ def test_a_checkpoint_that_a_snapshot_aborts_is_no_failure(start_cluster):
     fill(leader, 200, b"o" * VALUE_BYTES)
     wait_equal(cluster.servers)
     ok(follower.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 1))
-    follower.command("BGSAVE")
+    follower.command("BGREWRITEAOF")
     wait_until("the checkpoint runs", lambda: follower.status()["checkpoint_running"] == "yes")
     isolate_behind_snapshot(cluster, follower, "missed", 1)
     follower.command("FAULT.CLEAR")

@@ -62,14 +62,10 @@ def test_a_write_pause_ends_at_unpause_or_at_its_timeout(node, client):
 
 def test_one_checkpoint_runs_at_a_time(start_node):
     client = start_node(FAULTS).client()
-    assert client.command("SAVE") == "OK"
-    assert client.command("LASTSAVE") == int(info(client, "persistence")["rdb_last_save_time"]) > 0
-    assert client.command("BGSAVE", "foo") == "ERR syntax error"
     ok(client.command("SET", "a", 1))
     ok(client.command("FAULT.INJECT", "slow-disk", 200))
-    assert client.command("BGSAVE") == "Background saving started"
-    wait_until("BGSAVE meets a running checkpoint",
-               lambda: client.command("BGSAVE", "SCHEDULE") == "ERR Background save already in progress")
+    assert client.command("BGREWRITEAOF") == "Background append only file rewriting started"
+    wait_until("it meets a running checkpoint", lambda: "already in progress" in client.command("BGREWRITEAOF"))
     ok(client.command("FAULT.CLEAR"))
 
 

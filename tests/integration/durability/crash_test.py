@@ -27,7 +27,7 @@ def one_life(server, writers, chance):
     until = time.monotonic() + chance.uniform(0.05, 1.2)
     while time.monotonic() < until:
         if chance.random() < 0.1:
-            server.command("BGSAVE")
+            server.command("BGREWRITEAOF")
         time.sleep(0.02)
     server.kill()
     join_all(writers, 30)

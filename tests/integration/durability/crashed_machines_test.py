@@ -158,7 +158,7 @@ def test_a_checkpoint_does_not_run_ahead_of_the_log(start_node):
     ok(node.command("FAULT.DISK", "slow-sync-ms", 1000))
     checkpoint = node.folder / "state" / "checkpoint"
     before = checkpoint.stat().st_ino
-    ok(node.command("BGSAVE"))
+    ok(node.command("BGREWRITEAOF"))
     wait_until("the checkpoint is in place", lambda: checkpoint.stat().st_ino != before)
     crash_machine(node, "two")
     wait_until("the node serves", lambda: node.ask("GET", "k") == b"saved")
@@ -182,7 +182,7 @@ def test_a_checkpoint_replaces_stale_entries_of_a_log_that_failed(start_cluster)
     wait_until("the node has caught up", lambda: old.ask("GET", "k") == b"new")
     ok(old.command("FAULT.DISK", "paths", ".segment"))
     ok(old.command("FAULT.DISK", "fail-all-syncs", 1))
-    ok(old.command("SAVE"))
+    ok(old.command("RAFT.CHECKPOINT"))
     crash_machine(old, "two")
     wait_until("the node votes again", lambda: part(old) == "voter")
     wait_until("the node serves", lambda: old.ask("GET", "k") == b"new")

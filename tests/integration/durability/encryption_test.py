@@ -39,7 +39,7 @@ def fill(node):
     """Puts a key into the checkpoint, another one into the log, and a user into both. Returns all their words."""
     ok(node.command("ACL", "SETUSER", word("user"), "on", "nopass"))
     ok(node.command("SET", word("saved key"), word("saved value")))
-    ok(node.command("SAVE"))
+    ok(node.command("RAFT.CHECKPOINT"))
     ok(node.command("SET", word("logged key"), word("logged value")))
     return {word(name) for name in ("user", "saved key", "saved value", "logged key", "logged value")}
 
@@ -278,7 +278,7 @@ def test_members_with_different_keys_exchange_snapshots_and_repair_damage(tmp_pa
         node.args |= keyed(tmp_path, key, name=f"keys{node.id}")
     words = fill(cluster.start().leader())
     node = cluster.followers()[0]
-    ok(node.command("SAVE"))
+    ok(node.command("RAFT.CHECKPOINT"))
     node.stop()
     tamper(find_file(node.folder, "checkpoint"))
     leader = cluster.leader()

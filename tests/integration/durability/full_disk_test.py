@@ -12,7 +12,7 @@ from testing.cluster import STEADY, Cluster, wait_equal
 from testing.ctl import ctl, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
-from testing.resp import as_dict
+from testing.resp import as_dict, error_of
 from testing.server import REPORT_UNKNOWN
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
@@ -102,12 +102,12 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
         server.disk.fill()
         refused = wait_until("writes are refused", lambda: re.match("MISCONF", write(200, 1)), 30, 0.1)
         assert refused and "cannot write a checkpoint" in server.log_tail(1000)
-        assert client.command("SAVE").startswith("ERR checkpoint failed")
+        assert error_of(client.command("RAFT.CHECKPOINT"))
         assert len(client.command("GET", "key1")) == 12000
         server.disk.give_back()
         wait_until("writes are taken again", lambda: client.command("SET", "key0", "z") == "OK", 20, 0.05)
         assert write(2000, 2) == "OK", "three times the log's limit"
-        assert client.command("SAVE") == "OK"
+        assert client.command("RAFT.CHECKPOINT") == "OK"
         digest = client.command("DEBUG", "DIGEST")
         assert as_dict(client.command("RAFT.STATUS"))["log_bytes"] < 8 << 20
     server.kill()
@@ -135,7 +135,7 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
         wait_until("writes are taken again", lambda: write_state() == "OK", 20, 0.01)
         continues(writers)
     with server.client() as client:
-        wait_until("a checkpoint is written", lambda: client.command("SAVE") == "OK", 20, 0.1)
+        wait_until("a checkpoint is written", lambda: client.command("RAFT.CHECKPOINT") == "OK", 20, 0.1)
     server.kill()
     join_all(writers, 30)
     server.start()
@@ -157,7 +157,8 @@ def write_until_refused(node, key_of, size=200_000):
 def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encrypted):
     keys = {KEY_FILE: write_keys(tmp_path / "keys", new_key())} if encrypted else {}
     node = lone_node({"storage.backend": backend, "raft.fsync": fsync, **keys})
-    assert node.command("SET", "saved", 1) == node.command("SAVE") == node.command("SET", "logged", 2) == "OK"
+    assert node.command("SET", "saved", 1) == node.command("RAFT.CHECKPOINT") == "OK"
+    assert node.command("SET", "logged", 2) == "OK"
     node.disk.fill()
     count = write_until_refused(node, lambda number: number)
     for end in (node.kill, node.stop, node.kill):
@@ -199,7 +200,7 @@ def test_a_node_frees_the_log_that_fills_its_disk(backend):
 @pytest.mark.parametrize("backend", ["rocksdb", "leveldb"])
 def test_a_backend_preallocates_nothing_that_the_reserve_would_have_to_cover(backend):
     node = lone_node({"storage.backend": backend})
-    assert node.command("SET", "k", 1) == node.command("SAVE") == "OK"
+    assert node.command("SET", "k", 1) == node.command("RAFT.CHECKPOINT") == "OK"
     node.kill()
     assert sum(file.stat().st_blocks * 512 for file in node.disk.inside().rglob("*")) < 1 << 20
 

@@ -31,9 +31,8 @@ def make(args, target, engine, ending):
     with server:
         with server.client() as client:
             send(client, golden_data.before_checkpoint())
-            send(client, [("BGSAVE",)])
-            wait_until("the checkpoint is done", lambda: "rdb_bgsave_in_progress:0" in
-                       client.command("INFO", "persistence").decode())
+            send(client, [("BGREWRITEAOF",)])
+            wait_until("the checkpoint is done", lambda: server.status()["checkpoint_running"] == "no")
             send(client, golden_data.after_checkpoint())
             seen = golden_data.observe(client)
         server.stop() if ending == "clean" else server.kill()

@@ -36,7 +36,7 @@ int fdatasync(int fd) { return fsync(fd); }
 def fill(node):
     """Leaves one key in the checkpoint, and one only in the log."""
     ok(node.command("SET", "saved", 1))
-    ok(node.command("SAVE"))
+    ok(node.command("RAFT.CHECKPOINT"))
     ok(node.command("INCR", "logged"))
 
 

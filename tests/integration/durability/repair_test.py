@@ -343,7 +343,7 @@ def test_a_leader_heals_damage_that_it_finds_for_a_follower(start_cluster, chanc
 def test_a_single_node_continues_from_its_checkpoint_once_it_is_recovered(start_node, chance):
     node = start_node(OPTIONS)
     node.command("SET", "saved", 1)
-    node.command("SAVE")
+    node.command("RAFT.CHECKPOINT")
     Data(chance).write(node, "logged", 5)
     node.kill()
     damage_file(node, segments(node.folder)[-1], "cut short", chance)

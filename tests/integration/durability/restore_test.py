@@ -167,7 +167,7 @@ def test_a_damaged_node_keeps_its_newest_users(start_node, file, tmp_path, newes
     older = (node.folder / "log-summary").read_bytes()
     assert node.start().command("ACL", "DELUSER", "thief") == 1
     if newest == "checkpoint":
-        ok(node.command("SAVE"))
+        ok(node.command("RAFT.CHECKPOINT"))
     node.stop()
     if newest == "checkpoint":
         (node.folder / "log-summary").write_bytes(older)

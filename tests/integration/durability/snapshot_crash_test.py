@@ -142,7 +142,7 @@ class Rounds:
         else:
             lines.wait("snapshot installed")
             if moment == "checkpoint":
-                receiver.ask("BGSAVE")
+                receiver.ask("BGREWRITEAOF")
             time.sleep(chance.uniform(0, 3 * SLOW_SYNC_MS / 1000 if moment == "checkpoint" else 0.05))
         if moment == "leadership":
             third = next(n for n in self.cluster.servers if n not in (leader, receiver))
