@@ -379,7 +379,10 @@ void Failover(Context& ctx) {
 
 void ReplicaOf(Context& ctx) {
   if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
-    return ctx.reply.Ok();  // Kiwi never replicates from outside its cluster.
+    if (ctx.server->describe_cluster().leads()) return ctx.reply.Ok();
+    return ctx.reply.Error(
+        "ERR This node is not the leader, and cannot promote itself: RAFT.TRANSFER_LEADER changes "
+        "the leader, and kiwi-ctl recover restores a cluster that has lost its quorum");
   }
   int64_t port = 0;
   if (!ParseInt64(ctx.args[2], &port) || port < 0 || port > UINT16_MAX)
@@ -400,10 +403,10 @@ constexpr CommandSpec kReplicationCommands[] = {
           "Transfers leadership to another node. Replies once the transfer is complete."}),
     Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "5.0.0", "O(1)",
-          "Accepts only NO ONE, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE on the leader, because nodes replicate only within their cluster."}),
     Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "1.0.0", "O(1)",
-          "Accepts only NO ONE, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE on the leader, because nodes replicate only within their cluster."}),
 };
 
 }  // namespace
