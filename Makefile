@@ -185,7 +185,8 @@ roundtrip: test-deps programs ## save and load random data, users and options in
 
 migration: test-deps programs ## migrate from Redis, Valkey and Kvrocks, and back, under writes and interrupts (needs micromamba; SEED=7)
 	@deps/peers.sh redis-6.2 redis-7.0 kvrocks
-	@$(SOAK) tests/integration/tools/migration_test.py tests/integration/tools/import_test.py
+	@$(SOAK) tests/integration/tools/migration_test.py tests/integration/tools/import_test.py \
+	  tests/integration/durability/rdb_file_test.py
 
 sim: configure-tests ## run the Raft simulator (SEEDS=10000 EVENTS=5000, or SEED=7 TRACE=1)
 	@$(NINJA) build kiwi-sim

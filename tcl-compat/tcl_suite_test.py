@@ -65,24 +65,24 @@ def cases(suite, mode, units, slow=False):
 
 
 @contextlib.contextmanager
-def fresh_server(mode, tree):
+def fresh_server(mode, tree, options):
     """Yields the server that the suite talks to. Raises ServerFailure at the end if any node has crashed."""
     if mode in ("leader", "follower"):
-        with Cluster(OPTIONS | STEADY) as cluster:
+        with Cluster(options | STEADY) as cluster:
             yield cluster.leader() if mode == "leader" else cluster.followers()[0]
     elif mode == "valkey":
         with Reference({"enable-protected-configs": "yes"}, binary=tree / "src" / "valkey-server",
                        tls=Server.tls_by_default) as server:
             yield server
     else:
-        with Server(OPTIONS | {"cluster-enabled": "yes" if mode == "cluster-enabled" else "no"}) as server:
+        with Server(options | {"cluster-enabled": "yes" if mode == "cluster-enabled" else "no"}) as server:
             yield server
 
 
 @contextlib.contextmanager
-def external_server(mode, tree):
+def external_server(mode, tree, options):
     """Yields the suite's options for a unit that talks to a running server."""
-    with fresh_server(mode, tree) as server:
+    with fresh_server(mode, tree, options) as server:
         # The suite's own coordinator listens 32 ports below the base port.
         yield ["--host", "127.0.0.1", "--port", str(server.port), "--baseport", str(free_port() + 32),
                *(["--cluster-mode"] if mode == "cluster-enabled" else [])]
@@ -142,8 +142,9 @@ def run_unit(suite, mode, unit, expected, folder):
     if tls:
         write_certificates(tree / "tests" / "tls")
 
-    servers = own_servers if expected.own_servers else external_server
-    with servers(mode, tree) as options, open(log, "wb") as output:
+    syncing = {"raft.fsync": "always"} if expected.synced else {}
+    servers = own_servers(mode, tree) if expected.own_servers else external_server(mode, tree, OPTIONS | syncing)
+    with servers as options, open(log, "wb") as output:
         command = ["tclsh", "tests/test_helper.tcl", *options, "--durable", *selection, "--single", unit]
         command += ["--tls"] if tls else []
         command += ["--ignore-encoding"] if expected.ignore_encoding else []

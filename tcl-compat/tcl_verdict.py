@@ -30,6 +30,7 @@ class Expectation:
     timing: set[str] = dataclasses.field(default_factory=set)
     own_servers: bool = False
     ignore_encoding: bool = False
+    synced: bool = False
 
 
 def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expectations.toml")):

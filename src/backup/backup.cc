@@ -127,6 +127,7 @@ void BackupFetches::DropIdle() {
 }
 
 void Backups::AddStats(metrics::Report& out) {
+  saver.AddStats(out);
   const metrics::Rows rows(out, metrics::kPageStorage);
   if (!rows) return;
   rows.Gauge({"kiwi_last_backup_timestamp_seconds",

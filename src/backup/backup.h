@@ -9,6 +9,7 @@
 
 #include "backup/archive_service.h"
 #include "backup/key_rotation.h"
+#include "backup/rdb_saver.h"
 #include "backup/restore.h"
 #include "base/clock.h"
 #include "base/mutex.h"
@@ -85,6 +86,7 @@ struct Backups {
       : engine(*open_engine),
         fetches(&engine, clock),
         archive(&engine, clock),
+        saver(&engine, clock),
         key_rotation(&engine),
         key_watch(&engine) {}
 
@@ -93,6 +95,7 @@ struct Backups {
   request::Engine& engine;
   BackupFetches fetches;
   ArchiveService archive;
+  RdbSaver saver;
   KeyRotation key_rotation;
   KeyWatch key_watch;
 };

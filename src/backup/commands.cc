@@ -5,88 +5,79 @@
 #include <vector>
 
 #include "backup/backup.h"
-#include "base/metrics/report.h"
 #include "base/numbers.h"
+#include "base/scheduler/worker_pool.h"
 #include "cluster/shards/sharding.h"
 #include "commands/core/args.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "config/config.h"
 #include "request/engine.h"
 #include "request/thread_state.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::commands {
 namespace {
 
-// --- checkpoints ---
+// --- Redis's files ---
 
-// Blocks until a new checkpoint is durable.
-Status WaitCheckpoint(Context& ctx) {
-  return ctx.server->backups->engine.node().applier().WaitCheckpoint();
-}
+void LastSave(Context& ctx) { ctx.reply.Integer(ctx.server->backups->saver.report().saved_unix_s); }
 
-// Returns kBusy if a checkpoint is being written already.
-Status StartCheckpoint(Context& ctx) {
-  raft::Node& node = ctx.server->backups->engine.node();
-  if (node.GetStatus().checkpoint_running)
-    return {StatusCode::kBusy, "a checkpoint is being written"};
-  node.applier().RequestCheckpoint(request::ThreadMayBlock());
-  return {};
-}
-
-void LastSave(Context& ctx) {
-  const metrics::Report report = ctx.server->statistics->Collect(metrics::kInfoPersistence);
-  ctx.reply.Integer(report.Get(metrics::kInfoPersistence, "rdb_last_save_time").integer());
-}
-
-void ReplyCheckpointError(Context& ctx, const Status& status) {
-  if (status.code() == StatusCode::kBusy) {
-    ctx.reply.Error("ERR Background save already in progress");
-  } else {
-    ctx.reply.Error("ERR checkpoint failed: " + std::string(status.message()));
-  }
-}
-
-// Waits until this node has applied all acknowledged writes. SAVE and BGSAVE need this, because
-// operators copy the resulting checkpoint as a backup. On failure, writes an error reply and
-// returns false.
-bool CatchUpToSave(Context& ctx) {
-  const Status status = ctx.server->keyspace->CatchUp();
-  if (!status.ok()) ctx.reply.Error("ERR cannot save: " + std::string(status.message()));
-  return status.ok();
+void ReplySaveError(Context& ctx, const Status& status) {
+  ctx.reply.Error("ERR cannot save: " + std::string(status.message()));
 }
 
 void Save(Context& ctx) {
-  if (!CatchUpToSave(ctx)) return;
-  const Status status = WaitCheckpoint(ctx);
-  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  const scheduler::WorkerPool::LongWait wait;
+  const Status status = ctx.server->backups->saver.Save();
+  if (!status.ok()) return ReplySaveError(ctx, status);
   ctx.reply.Ok();
 }
 
 void BgSave(Context& ctx) {
-  const bool schedule = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "schedule");
-  if (ctx.args.size() > 1 && !schedule) return ctx.reply.Error(kSyntaxError);
-  if (!CatchUpToSave(ctx)) return;
-  const Status status = StartCheckpoint(ctx);
-  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  backup::RdbSaver& saver = ctx.server->backups->saver;
+  const std::string_view option = ctx.args.size() == 2 ? ctx.args[1] : "";
+  if (EqualsIgnoreCase(option, "cancel")) {
+    if (saver.Cancel()) return ctx.reply.Simple("Background saving cancelled");
+    return ctx.reply.Error("ERR Background saving is currently not in progress or scheduled");
+  }
+  // In Redis, SCHEDULE waits for an AOF rewrite. A save waits for a running checkpoint in any case.
+  if (ctx.args.size() > 1 && !EqualsIgnoreCase(option, "schedule"))
+    return ctx.reply.Error(kSyntaxError);
+  const Status status = saver.SaveInBackground();
+  if (status.code() == StatusCode::kBusy)
+    return ctx.reply.Error("ERR Background save already in progress");
+  if (!status.ok()) return ReplySaveError(ctx, status);
   ctx.reply.Simple("Background saving started");
 }
 
 // Starts a checkpoint. This is Kiwi's equivalent of an AOF rewrite, because it lets the node
 // shorten its log.
 void BgRewriteAof(Context& ctx) {
-  const Status status = StartCheckpoint(ctx);
-  if (status.code() == StatusCode::kBusy) {
-    return ctx.reply.Error("ERR Background append only file rewriting already in progress");
+  request::Engine& engine = ctx.server->backups->engine;
+  if (!engine.disk().persistent())
+    return ctx.reply.Error("ERR storage.backend is memory, so this node stores nothing on disk");
+  // A backup script would go on to copy the AOF that Redis has left, and never notice its age.
+  for (const std::string_view option : {"appenddirname", "appendfilename"}) {
+    const std::string name = ctx.server->config->GetText(option);
+    if (name.empty() || !storage::Exists(engine.disk().path() + "/" + name)) continue;
+    return ctx.reply.Error("ERR Kiwi writes no append only file, and never updates the one that " +
+                           std::string(option) +
+                           " names. For a backup, use BGSAVE or kiwi-ctl backup");
   }
-  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  if (engine.node().GetStatus().checkpoint_running)
+    return ctx.reply.Error("ERR Background append only file rewriting already in progress");
+  engine.node().applier().RequestCheckpoint(request::ThreadMayBlock());
   ctx.reply.Simple("Background append only file rewriting started");
 }
 
 // --- backups ---
 
-void WriteCheckpoint(Context& ctx) { ReplyChange(ctx, WaitCheckpoint(ctx)); }
+void WriteCheckpoint(Context& ctx) {
+  ReplyChange(ctx, ctx.server->backups->engine.node().applier().WaitCheckpoint());
+}
 
 void FetchBackup(Context& ctx) {
   int64_t position = 0;
@@ -168,13 +159,14 @@ constexpr CommandSpec kBackupCommands[] = {
          {"", "1.0.0", "O(1)",
           "Starts a durable checkpoint, which takes the place of an append-only file."}),
     Spec("bgsave", BgSave, -1, kOperator | kNoAsyncLoading, kNoKeys,
-         {"[SCHEDULE]", "1.0.0", "O(1)", "Starts a durable checkpoint of the keyspace."}),
+         {"[SCHEDULE | CANCEL]", "1.0.0", "O(1)",
+          "Starts to write the RDB file in the background."}),
     Spec("lastsave", LastSave, 1, kLoading | kStale | kFast, kNoKeys,
-         {"", "1.0.0", "O(1)", "Returns when the last checkpoint became durable, in Unix seconds."},
+         {"", "1.0.0", "O(1)", "Returns the Unix time of the RDB file, or 0 if there is none."},
          {.categories = kCatAdmin | kCatDangerous, .tips = "nondeterministic_output"}),
     Spec("save", Save, 1, kOperator | kNoAsyncLoading | kNoMulti, kNoKeys,
-         {"", "1.0.0", kCheckpointCost,
-          "Writes a checkpoint of the keyspace, and replies once it is durable."}),
+         {"", "1.0.0", "O(N) where N is the number of keys",
+          "Writes the RDB file, and replies once it is durable."}),
 };
 
 constexpr CommandSpec kArchiveSubcommands[] = {

@@ -331,28 +331,24 @@ void Engine::AddKeyspaceStats(metrics::Report& out) {
   memory.Resettable("lazyfreed_objects", keyspace_->background_frees());
 }
 
-// These are Redis's persistence fields. Kiwi reports its checkpoint as the RDB file, and its Raft
-// log as an AOF that is never rewritten.
+// These are Redis's persistence fields. Kiwi reports its Raft log as the AOF, and a checkpoint as
+// a rewrite of it. backup::RdbSaver adds the fields of the RDB file.
 void Engine::AddPersistenceStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoPersistence | metrics::kPageStorage);
   if (!rows) return;
   const keyspace::Checkpointer::Progress progress = checkpointer_->progress();
-  rows.Field("rdb_changes_since_last_save", progress.unsaved_changes);
-  rows.Field("rdb_last_bgsave_time_sec", progress.duration_ms / 1000);
-  rows.Field("rdb_current_bgsave_time_sec",
+  rows.Field("checkpoint_unsaved_changes", progress.unsaved_changes);
+  rows.Field("aof_last_rewrite_time_sec", progress.duration_ms / 1000);
+  rows.Field("aof_current_rewrite_time_sec",
              progress.running_ms < 0 ? -1 : progress.running_ms / 1000);
   rows.Gauge("checkpoint_last_ms",
              {"kiwi_checkpoint_seconds", "Duration of the last checkpoint.", metrics::kFromMs},
              progress.duration_ms);
   rows.Field("aof_enabled", disk_->persistent());
-  rows.Constant("aof_last_rewrite_time_sec", -1);
-  rows.Constant("aof_current_rewrite_time_sec", -1);
-  rows.Constant("aof_last_bgrewrite_status", "ok");
   rows.Constant("current_fork_perc", 0.0);
-  rows.Zeros({"async_loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled",
-              "current_cow_peak", "current_cow_size", "current_cow_size_age",
-              "current_save_keys_processed", "current_save_keys_total", "rdb_last_cow_size",
-              "rdb_last_load_keys_expired", "rdb_last_load_keys_loaded", "aof_rewrites",
+  rows.Zeros({"async_loading", "aof_rewrite_scheduled", "current_cow_peak", "current_cow_size",
+              "current_cow_size_age", "current_save_keys_processed", "current_save_keys_total",
+              "rdb_last_cow_size", "rdb_last_load_keys_expired", "rdb_last_load_keys_loaded",
               "aof_rewrites_consecutive_failures", "aof_last_cow_size", "module_fork_in_progress",
               "module_fork_last_cow_size"});
 }

@@ -20,6 +20,7 @@
 #include "keyspace/slot_states.h"
 #include "request/thread_state.h"
 #include "server/components.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::commands {
 namespace {
@@ -58,7 +59,8 @@ void ConfigGet(Context& ctx) {
   ctx.reply.Map(options.size());
   for (const auto& [name, value] : options) {
     ctx.reply.Bulk(name);
-    ctx.reply.Bulk(value);
+    // As in Redis, dir is absolute, because backup scripts have another working directory.
+    ctx.reply.Bulk(name == "dir" ? storage::AbsolutePath(value) : value);
   }
 }
 
@@ -171,13 +173,19 @@ void Shutdown(Context& ctx) {
   if (save + nosave + now + force != std::ssize(options) || (save > 0 && nosave > 0))
     return ctx.reply.Error(kSyntaxError);
 
-  if (nosave == 0 && now == 0) {
-    const Status saved = ctx.server->path->node.applier().WaitCheckpoint();
-    if (!saved.ok() && force == 0) {
-      return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
-                             std::string(saved.message()));
-    }
+  backup::RdbSaver& saver = ctx.server->backups->saver;
+  Status saved;
+  if (save > 0 || (nosave == 0 && saver.has_save_points())) {
+    const scheduler::WorkerPool::LongWait wait;
+    saved = saver.Save();
+  } else if (nosave == 0 && now == 0) {
+    saved = ctx.server->path->node.applier().WaitCheckpoint();  // Shortens the next start.
   }
+  if (!saved.ok() && force == 0) {
+    return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
+                           std::string(saved.message()));
+  }
+  saver.SkipSaveAtSignal();
   ctx.server->components->hooks.request_shutdown();
   ctx.session->CloseAfterReply();  // As in Redis, a successful SHUTDOWN sends no reply.
 }
@@ -207,8 +215,8 @@ constexpr CommandSpec kServerCommands[] = {
          {.categories = kCatRead}),
     Spec("shutdown", Shutdown, -1, kOperator | kLoading | kStale | kNoMulti | kAllowBusy, kNoKeys,
          {"[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "1.0.0",
-          "O(N) where N is the number of keys changed since the last checkpoint",
-          "Stops the server."},
+          "O(N) where N is the number of keys to save",
+          "Stops the server. With SAVE, or if the option save is set, writes the RDB file first."},
          {.for_recovery = true}),
     Spec("time", Time, 1, kLoading | kStale | kFast, kNoKeys,
          {"", "2.6.0", "O(1)", "Returns the server's clock as Unix seconds and microseconds."},

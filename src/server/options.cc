@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/rdb_saver.h"
 #include "base/host.h"
 #include "cluster/shards/sharding.h"
 #include "commands/core/renames.h"
@@ -180,6 +181,11 @@ void BindListeners(Config* config, Components* parts) {
   });
   config->OnChange({"port", "tls-port"},
                    [parts](const Config& c) { return ChangePorts(c, parts); });
+  // A file may say yes, because that is Redis's default. The server then warns at startup.
+  config->OnChange({"cluster-require-full-coverage"}, [](const Config& c) -> Status {
+    if (c.GetNumber("cluster-require-full-coverage") == 0) return {};
+    return {StatusCode::kConfig, "each shard serves its slots, whatever happens to the others"};
+  });
   config->OnChange({"bind"}, [parts](const Config& c) {
     return parts->acceptor.ports()
         .Rebind(c.GetWords("bind"))
@@ -355,6 +361,7 @@ void BindSettings(Config* config, Server* server) {
     parts->breaker.SetSettings(o, SystemClock().MonotonicNs());
   });
   config->Follow(request::DispatchRows, [parts](const auto& o) { ApplyDispatchOptions(o, parts); });
+  config->Follow(backup::SaveRows, [parts](const auto& o) { parts->backups.saver.SetOptions(o); });
   config->Follow(lua::WatchRows, lua::ScriptWatch::SetThresholdMs);
   monitoring::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
                             parts->options.cluster_enabled);
@@ -373,6 +380,7 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(datadir::DataDirRows);
   table->Add(keyspace::SettingRows);
   table->Add(datadir::KeySourceRows);
+  table->Add(backup::SaveRows);
   table->Add(memory::DefragmenterRows);
   table->Add(shards::ShardRows);
   table->Add(ServiceRows);
@@ -397,6 +405,7 @@ std::optional<Conflict> FindFeatureConflict(std::span<const config::Value> value
            membership::FindConflict(member),
            FindPortConflict(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
            FindTlsConflict(values),
+           backup::FindPersistenceConflict(values),
            connection::FindConflict(read(connection::PriorityRows)),
            FindConflict(read(ServiceRows)),
            acl::FindConflict(read(acl::UserRows)),

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "backup/backup.h"
+#include "backup/rdb_saver.h"
 #include "base/build.h"
 #include "base/fault/poison.h"
 #include "base/log.h"
@@ -139,6 +140,14 @@ void WarnOfRedisFiles(const config::Config& config) {
     }
   }
   for (const std::string& path : found) {
+    if (backup::ClusterOfRdbFile(path)) {
+      KIWI_LOG(kWarn,
+               "starting with an empty data directory, and ignoring an RDB file that Kiwi has "
+               "saved; a member gets its data from its cluster, so import the file only if the "
+               "whole cluster has lost its data file=\"{}\"",
+               path);
+      continue;
+    }
     KIWI_LOG(kWarn,
              "starting without the data of Redis or Valkey that lie here; load them with "
              "`kiwi-ctl import FILE` file=\"{}\"",
@@ -261,6 +270,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   // server down.
   if (received != SIGUSR1) {
     parts.engine->applier().watch().CancelRestart();
+    parts.backups.saver.SaveAtSignal(received, server.shutdown_timeout_ms());
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
     service.AnnounceStopping();
   }

@@ -145,6 +145,9 @@ Status Server::StartComponents() {
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(parts_.hooks.request_restart));
   KIWI_RETURN_IF_ERROR(parts_.backups.key_watch.Start());
+  KIWI_RETURN_IF_ERROR(
+      parts_.backups.saver.Start([this] { return parts_.view.keyspace->CatchUp(); },
+                                 datadir::ReserveBytesOf(parts_.options.engine)));
   parts_.membership.cluster_watch.UpdateGate();
   parts_.membership.SetOptions(parts_.options.member);
   parts_.membership.divergence_watch.Tick();
@@ -170,6 +173,7 @@ void Server::Stop() {
   parts_.monitoring.metrics.Stop();
   parts_.autoscaler.Stop();
   parts_.backups.key_watch.Stop();
+  parts_.backups.saver.Interrupt();
   parts_.acceptor.Close();
   parts_.path.replica_waits.Stop();
   parts_.path.slot_waits.Stop();
@@ -181,6 +185,7 @@ void Server::Stop() {
   // Stopping the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Stop();
   parts_.engine->StopScrubber();
+  parts_.backups.saver.Stop();
   parts_.workers.Stop();
   parts_.loops.Stop();
   parts_.audit.Close();

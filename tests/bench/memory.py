@@ -63,7 +63,7 @@ def settled_info(client):
         time.sleep(0.02)
         samples.append(info(client))
         used = [int(sample["used_memory"]) for sample in samples[-3:]]
-        busy = int(samples[-1]["rdb_bgsave_in_progress"]) or int(samples[-1]["lazyfree_pending_objects"])
+        busy = int(samples[-1]["aof_rewrite_in_progress"]) or int(samples[-1]["lazyfree_pending_objects"])
         return not busy and len(used) == 3 and max(used) - min(used) < 1000
 
     wait_until("the used memory settles", is_settled)

@@ -16,19 +16,32 @@ namespace {
 constexpr char kName[] = "replica.rdb";
 constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
-// Converts the checkpoint into an RDB file. Ends with a sync, because the RocksDB and LevelDB
-// engines cannot read an unsynced file.
+// Ends with a sync, because the RocksDB and LevelDB engines cannot read an unsynced file.
 Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
                  const ReplicaOptions& options, storage::FileWriter& file) {
+  const auto write = [&](std::string_view bytes) -> Status {
+    KIWI_RETURN_IF_ERROR(file.Append(bytes));
+    return file.SyncPart();
+  };
+  KIWI_RETURN_IF_ERROR(
+      ConvertToRdb(checkpoint, {.keys = options.keys, .functions = options.functions}, write));
+  return file.Sync();
+}
+
+}  // namespace
+
+Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
+                    const RdbOptions& options,
+                    std::function<Status(std::string_view bytes)> write) {
   const raft::EntryTime& clock = checkpoint.host.clock;
   const keyspace::AccessContext access{.now_ms = clock.now_ms,
                                        .unix_offset_ms = clock.unix_offset_ms};
-  rdb::FileWriter writer([&](std::string_view bytes) -> Status {
-    KIWI_RETURN_IF_ERROR(file.Append(bytes));
-    return file.SyncPart();
-  });
-  KIWI_RETURN_IF_ERROR(writer.Begin(access.ToUnixMs(access.now_ms) / 1000,
-                                    checkpoint.file->meta().has_expiring_fields));
+  rdb::FileWriter writer(std::move(write));
+  KIWI_RETURN_IF_ERROR(
+      writer.Begin({.unix_s = access.ToUnixMs(access.now_ms) / 1000,
+                    .has_expiring_fields = checkpoint.file->meta().has_expiring_fields,
+                    .redis_dialect = options.redis_dialect,
+                    .cluster_id = options.cluster_id}));
   keyspace::Keyspace part(checkpoint.file->meta().options);
   keyspace::CheckpointLoader loader(&part, checkpoint.file.get());
   bool first = true;
@@ -42,11 +55,8 @@ Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
     return {};
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(write_part));
-  KIWI_RETURN_IF_ERROR(writer.End());
-  return file.Sync();
+  return writer.End();
 }
-
-}  // namespace
 
 DataFileMaker::DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshots)
     : node_(*node), snapshots_(*snapshots) {

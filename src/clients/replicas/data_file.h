@@ -1,9 +1,10 @@
-// Writes the data of this node to an RDB file, for clients that replicate from it.
+// Writes the data of this node to an RDB file, for clients that replicate from it and for SAVE.
 #pragma once
 
 #include <cstdint>
 #include <functional>
 #include <string>
+#include <string_view>
 
 #include "base/mutex.h"
 #include "base/status.h"
@@ -15,6 +16,19 @@ class Node;
 }
 
 namespace kiwi::replicas {
+
+struct RdbOptions {
+  bool keys = true;
+  bool functions = true;
+  // See rdb::FileHeader for these two.
+  bool redis_dialect = false;
+  uint64_t cluster_id = 0;
+};
+
+// Converts a checkpoint to an RDB file, and passes the file to `write` in pieces. Blocks, and stops
+// at the first error. Only a small part of the data is in memory at a time.
+Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
+                    const RdbOptions& options, std::function<Status(std::string_view bytes)> write);
 
 // An RDB file with the data as of one log index. Copies of this struct share the same file.
 struct DataFile {

@@ -370,11 +370,12 @@ void Node::AddStats(int64_t started_unix_ms, metrics::Report& out) {
       metrics::Rows(out, metrics::kInfoRaft | metrics::kPageRaft).With("node", id());
   if (!persistence && !rows) return;
   const NodeStatus status = GetStatus();
-  const int64_t saved_ms = status.last_checkpoint_unix_ms;
-  persistence.Field("rdb_bgsave_in_progress", status.checkpoint_running);
-  persistence.Field("rdb_last_save_time", (saved_ms != 0 ? saved_ms : started_unix_ms) / 1000);
-  persistence.Field("rdb_last_bgsave_status", status.checkpoint_ok ? "ok" : "err");
-  persistence.Field("rdb_saves", status.checkpoints);
+  const int64_t checkpoint_ms = status.last_checkpoint_unix_ms;
+  persistence.Field("checkpoint_last_time",
+                    (checkpoint_ms != 0 ? checkpoint_ms : started_unix_ms) / 1000);
+  persistence.Field("aof_rewrite_in_progress", status.checkpoint_running);
+  persistence.Field("aof_last_bgrewrite_status", status.checkpoint_ok ? "ok" : "err");
+  persistence.Field("aof_rewrites", status.checkpoints);
   persistence.Field("aof_last_write_status", status.storage_error.empty() ? "ok" : "err");
 
   AddLogStats(status, rows);

@@ -31,8 +31,8 @@ def fill(server):
                                            for i in range(start, start + 500)])
                 assert all(r == "OK" and not isinstance(r, RespError) for r in replies), replies[0]
             if part == 0:
-                client.command("BGSAVE")
-                wait_until("the checkpoint is done", lambda: "rdb_bgsave_in_progress:0" in
+                client.command("BGREWRITEAOF")
+                wait_until("the checkpoint is done", lambda: "aof_rewrite_in_progress:0" in
                            client.command("INFO", "persistence").decode())
         for i in range(TAIL):
             assert client.command("SET", f"tail:{i}", value_of(i)) == "OK"

@@ -71,9 +71,11 @@ def exercise(server, client, await_field):
     client.pipeline([("SET", f"v{i}", i.to_bytes(2, "little") * 5000) for i in range(1000)])
     client.pipeline([("CONFIG", "SET", "storage.checkpoint-bytes-per-second", "1mb"), ("BGSAVE",)])
     await_field("rdb_current_bgsave_time_sec")
+    await_field("aof_current_rewrite_time_sec")
     client.pipeline([("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 0),
                      ("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", "1mb"), ("SET", "a", 2)])
-    for name in ("evicted_keys", "rdb_last_bgsave_time_sec", "instantaneous_ops_per_sec", "instantaneous_output_kbps"):
+    for name in ("evicted_keys", "rdb_last_bgsave_time_sec", "aof_last_rewrite_time_sec",
+                 "instantaneous_ops_per_sec", "instantaneous_output_kbps"):
         await_field(name)
     for other in others:
         other.close()

@@ -83,9 +83,8 @@ TEST_F(RedisConf, RefusesUnsupportedDirectives) {
 TEST_F(RedisConf, OneWarningListsTheOptionsWithoutEffect) {
   const auto config =
       Started("bind ::1\nappendonly no\nsave \"\"\nappendfsync no\n", {{"hz", {"10"}}});
-  EXPECT_THAT(
-      config->warnings(),
-      ElementsAre(HasSubstr("raft.fsync=always options=\"appendfsync appendonly save hz\"")));
+  EXPECT_THAT(config->warnings(),
+              ElementsAre(HasSubstr("raft.fsync=always options=\"appendfsync appendonly hz\"")));
   EXPECT_THAT(Started("bind ::1\n")->warnings(), IsEmpty());
   EXPECT_THAT(Started("port 1\n")->warnings(), ElementsAre(HasSubstr("bind is not set")));
 }

@@ -2,19 +2,72 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
+#include <charconv>
+
 #include "base/build.h"
 #include "base/coding.h"
 #include "base/hash.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::rdb {
 namespace {
 
 constexpr size_t kFlushBytes = size_t{1} << 20;
 
+constexpr size_t kClusterIdDigits = 16;
+
+// Returns the start of the auxiliary field with the cluster's id, up to its hexadecimal digits.
+std::string ClusterIdPrefix() {
+  std::string out;
+  PutFixed(&out, Opcode::kAux);
+  PutString(&out, "kiwi-cluster");
+  PutLength(&out, kClusterIdDigits);
+  return out;
+}
+
+// Redis stores the earliest expiry time, and for each field its distance from that time plus one.
+std::string EncodeExpiringHashForRedis(const keyspace::Object& object,
+                                       const keyspace::AccessContext& access) {
+  constexpr int64_t kUnixMsMax = (int64_t{1} << 48) - 1;  // Redis rejects a file with later times.
+  const auto unix_ms = [&](const keyspace::Element& field) {
+    return std::clamp<int64_t>(access.ToUnixMs(field.expire_at_ms), 1, kUnixMsMax);
+  };
+  int64_t earliest_ms = kUnixMsMax;
+  keyspace::WalkElements(object).for_each([&](const keyspace::Element& field) {
+    if (field.expire_at_ms != keyspace::kNoExpiry)
+      earliest_ms = std::min(earliest_ms, unix_ms(field));
+  });
+  const keyspace::ElementCursor cursor = keyspace::WalkElements(object);
+  std::string out;
+  PutFixed(&out, TypeCode::kHashExpiry);
+  PutFixed(&out, earliest_ms);
+  PutLength(&out, cursor.size);
+  cursor.for_each([&](const keyspace::Element& field) {
+    const bool expires = field.expire_at_ms != keyspace::kNoExpiry;
+    PutLength(&out, expires ? static_cast<uint64_t>(unix_ms(field) - earliest_ms + 1) : 0);
+    PutString(&out, field.text);
+    PutString(&out, field.value);
+  });
+  return out;
+}
+
 }  // namespace
+
+std::optional<uint64_t> ReadClusterId(std::string_view start) {
+  const std::string prefix = ClusterIdPrefix();
+  if (start.size() < kFileHeaderBytes + prefix.size() + kClusterIdDigits) return std::nullopt;
+  start.remove_prefix(kFileHeaderBytes);
+  if (!start.starts_with(prefix)) return std::nullopt;
+  const char* const digits = start.data() + prefix.size();
+  uint64_t id = 0;
+  if (std::from_chars(digits, digits + kClusterIdDigits, id, 16).ec != std::errc())
+    return std::nullopt;
+  return id;
+}
 
 void FileWriter::AddAux(std::string_view name, std::string_view value) {
   PutFixed(&buffer_, Opcode::kAux);
@@ -30,13 +83,18 @@ Status FileWriter::Flush() {
   return status;
 }
 
-Status FileWriter::Begin(int64_t unix_s, bool has_expiring_fields) {
-  const std::string_view magic = has_expiring_fields ? kValkeyMagic : kRedisMagic;
-  const uint16_t version = has_expiring_fields ? kValkeyVersion : kVersion;
+Status FileWriter::Begin(const FileHeader& header) {
+  redis_dialect_ = header.redis_dialect;
+  uint16_t version = kVersion;
+  if (header.has_expiring_fields)
+    version = redis_dialect_ ? kRedisFieldExpiryVersion : kValkeyVersion;
+  const std::string_view magic = version == kValkeyVersion ? kValkeyMagic : kRedisMagic;
   buffer_ = fmt::format("{}{:0{}}", magic, version, kFileHeaderBytes - magic.size());
+  if (header.cluster_id != 0)
+    buffer_ += fmt::format("{}{:0{}x}", ClusterIdPrefix(), header.cluster_id, kClusterIdDigits);
   AddAux("redis-ver", kRedisVersion);
   AddAux("redis-bits", "64");
-  AddAux("ctime", std::to_string(unix_s));
+  AddAux("ctime", std::to_string(header.unix_s));
   AddAux("aof-base", "0");
   return Flush();
 }
@@ -61,7 +119,9 @@ Status FileWriter::AddKeys(const keyspace::Db& db) {
       PutFixed(&buffer_, static_cast<uint64_t>(db.access().ToUnixMs(object.expire_at_ms())));
     }
     // The key goes between the type code and the data.
-    const std::string value = EncodeValue(object, db.access(), Audience::kReplica);
+    const std::string value = redis_dialect_ && object.has_expiring_fields()
+                                  ? EncodeExpiringHashForRedis(object, db.access())
+                                  : EncodeValue(object, db.access(), Audience::kReplica);
     buffer_ += value.front();
     PutString(&buffer_, object.key());
     buffer_.append(value, 1);

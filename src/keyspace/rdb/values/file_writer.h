@@ -1,9 +1,10 @@
 // Writes an RDB file of version 10, which redis-server 7.0 and its tools can load. If any hash has
-// expiring fields, the file has Valkey 9's version 80 instead.
+// expiring fields, the file has Valkey 9's version 80 or Redis 7.4's version 12 instead.
 #pragma once
 
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -12,6 +13,18 @@
 
 namespace kiwi::rdb {
 
+struct FileHeader {
+  int64_t unix_s = 0;
+  bool has_expiring_fields = false;
+  // Encodes expiring fields for Redis instead of Valkey. Neither loads the other's encoding.
+  bool redis_dialect = false;
+  uint64_t cluster_id = 0;  // Marks the file as saved by this Kiwi cluster, unless it is 0.
+};
+
+// Returns the FileHeader::cluster_id of the file that begins with `start`, or nullopt if it has
+// none. The first 64 bytes are enough.
+std::optional<uint64_t> ReadClusterId(std::string_view start);
+
 // A FileWriter belongs to one thread. Call Begin, then the Add methods, then End. Each method
 // returns any error from the `write` callback. After an error, the writer must not be used.
 class FileWriter {
@@ -19,7 +32,7 @@ class FileWriter {
   using Write = std::function<Status(std::string_view bytes)>;
   explicit FileWriter(Write write) : write_(std::move(write)) {}
 
-  Status Begin(int64_t unix_s, bool has_expiring_fields);
+  Status Begin(const FileHeader& header);
   Status AddFunctions(keyspace::Keyspace& keyspace);
   // Writes all live keys. The caller must hold every stripe's lock, unless no other thread uses the
   // keyspace.
@@ -33,6 +46,7 @@ class FileWriter {
   Status Flush();
 
   const Write write_;
+  bool redis_dialect_ = false;
   std::string buffer_;
   uint64_t checksum_ = 0;
   uint64_t bytes_ = 0;

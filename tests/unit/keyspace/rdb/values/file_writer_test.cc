@@ -21,10 +21,11 @@ TEST(FileWriter, WritesEntriesThatMatchDump) {
     file += bytes;
     return Status();
   });
-  ASSERT_TRUE(writer.Begin(1, /*has_expiring_fields=*/false).ok());
+  ASSERT_TRUE(writer.Begin({.unix_s = 1, .cluster_id = 7}).ok());
   ASSERT_TRUE(writer.AddKeys(db).ok());
   ASSERT_TRUE(writer.End().ok());
   EXPECT_TRUE(file.starts_with("REDIS0010"));
+  EXPECT_EQ(ReadClusterId(file), 7U);
 
   FileReader reader([&](char* out, size_t size) -> Result<size_t> {
     const size_t n = file.copy(out, size);
