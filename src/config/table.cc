@@ -12,6 +12,7 @@
 #include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
+#include "config/nearest.h"
 
 namespace kiwi::config {
 namespace {
@@ -328,44 +329,6 @@ std::string DefaultFromField(const OptionSpec& row) {
 }
 
 // --- names ---
-
-// Returns the Levenshtein distance.
-size_t Distance(std::string_view a, std::string_view b) {
-  std::vector<size_t> row(b.size() + 1);
-  for (size_t j = 0; j <= b.size(); ++j) row[j] = j;
-  for (size_t i = 1; i <= a.size(); ++i) {
-    size_t diagonal = row[0];
-    row[0] = i;
-    for (size_t j = 1; j <= b.size(); ++j) {
-      const size_t changed = diagonal + (a[i - 1] == b[j - 1] ? 0 : 1);
-      diagonal = row[j];
-      row[j] = std::min({row[j] + 1, row[j - 1] + 1, changed});
-    }
-  }
-  return row[b.size()];
-}
-
-// Finds the candidate name that is most similar to `wanted`, considering only names that are close
-// enough for the difference to be a typo.
-class Nearest {
- public:
-  explicit Nearest(std::string_view wanted)
-      : wanted_(AsciiLower(wanted.substr(0, 64))),
-        best_(std::max<size_t>(2, wanted_.size() / 3) + 1) {}
-
-  void Offer(std::string_view name, std::string_view shown) {
-    const size_t distance = Distance(wanted_, name);
-    if (distance >= best_) return;
-    best_ = distance;
-    name_ = shown;
-  }
-  std::string Take() { return std::move(name_); }
-
- private:
-  std::string wanted_;
-  size_t best_;
-  std::string name_;
-};
 
 bool HasName(const OptionSpec& row, std::string_view name) {
   return row.name == name || (!row.alias.empty() && row.alias == name);

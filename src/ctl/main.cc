@@ -26,6 +26,7 @@
 #include "base/log.h"
 #include "base/process.h"
 #include "config/command_line.h"
+#include "config/nearest.h"
 #include "ctl/archiver.h"
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
@@ -255,18 +256,65 @@ const CLI::App* FindSubcommand(const CLI::App& command, const std::string& name)
   return found.empty() ? nullptr : found.front();
 }
 
-// Returns true if `word` is a flag of `command` or of one of its subcommands, and takes a value.
-bool TakesValue(const CLI::App& command, const std::string& word) {
-  if (const CLI::Option* const option = command.get_option_no_throw(word))
-    return option->get_items_expected_max() > 0;
-  return std::ranges::any_of(Subcommands(command),
-                             [&word](const CLI::App* each) { return TakesValue(*each, word); });
+// Returns the flag `word` of `command` or of one of its subcommands that takes the most values, or
+// null if none of them has that flag.
+const CLI::Option* FindFlag(const CLI::App& command, const std::string& word) {
+  const CLI::Option* found = command.get_option_no_throw(word);
+  for (const CLI::App* const each : Subcommands(command)) {
+    const CLI::Option* const other = FindFlag(*each, word);
+    if (other != nullptr &&
+        (found == nullptr || other->get_items_expected_max() > found->get_items_expected_max())) {
+      found = other;
+    }
+  }
+  return found;
+}
+
+// Returns the full name of `command`, such as "kiwi-ctl shard add".
+std::string PathOf(const CLI::App& command) {
+  const CLI::App* const parent = command.get_parent();
+  return (parent != nullptr ? PathOf(*parent) + " " : "") + command.get_name();
+}
+
+// Offers all subcommands below `command`, its direct ones first.
+void OfferSubcommands(const CLI::App& command, config::Nearest* nearest) {
+  for (const CLI::App* const each : Subcommands(command))
+    nearest->Offer(each->get_name(), PathOf(*each));
+  for (const CLI::App* const each : Subcommands(command)) OfferSubcommands(*each, nearest);
+}
+
+std::string Suggestion(config::Nearest nearest) {
+  const std::string name = nearest.Take();
+  return name.empty() ? "" : "; did you mean \"" + name + "\"?";
+}
+
+// Returns the error for a `word` that stands where `command` expects a subcommand. The error does
+// not quote the word, which may be a misplaced password.
+std::string UnknownSubcommand(const CLI::App& root, const CLI::App& command,
+                              const std::string& word) {
+  config::Nearest nearest(word);
+  OfferSubcommands(command, &nearest);
+  OfferSubcommands(root, &nearest);
+  return "unknown subcommand" + Suggestion(std::move(nearest));
+}
+
+std::string UnknownFlag(const CLI::App& command, const std::string& flag) {
+  config::Nearest nearest(flag.substr(2));
+  for (const CLI::App* each = &command; each != nullptr; each = each->get_parent()) {
+    for (const CLI::Option* const option : each->get_options()) {
+      for (const std::string& name : option->get_lnames()) nearest.Offer(name, "--" + name);
+    }
+  }
+  return "unknown flag " + flag + Suggestion(std::move(nearest));
 }
 
 // The command line, split into subcommand names and the remaining words. The names are passed to
 // CLI11 first, because it accepts a flag only after the subcommand that declares it.
 struct SortedWords {
-  Words names;  // For example "shard", "add".
+  Words names;                        // For example "shard", "add".
+  const CLI::App* command = nullptr;  // The innermost one of `names`, or the root.
+  // The word that stands in place of a subcommand of `command`, but names none.
+  std::optional<std::string> unknown_name;
   Words rest;
   // The trailing arguments, which are passed to kiwi-server. They are kept from CLI11, which would
   // interpret words such as "[::1]" and "-h".
@@ -277,6 +325,7 @@ SortedWords SortWords(const CLI::App& root, const Words& words) {
   SortedWords sorted;
   const CLI::App* command = &root;
   size_t positionals = 0;
+  bool flags_are_known = true;  // After an unknown flag, a word may be that flag's value.
   for (auto word = words.begin(); word != words.end(); ++word) {
     const std::string top = sorted.names.empty() ? "" : sorted.names.front();
     if ((top == "restore" && positionals == 2) || (top == "cluster" && *word == "--")) {
@@ -285,7 +334,10 @@ SortedWords SortWords(const CLI::App& root, const Words& words) {
     }
     if (word->starts_with("-")) {
       sorted.rest.push_back(*word);
-      if (TakesValue(root, *word) && word + 1 != words.end()) sorted.rest.push_back(*++word);
+      flags_are_known &= FindFlag(root, word->substr(0, word->find('='))) != nullptr;
+      const CLI::Option* const flag = FindFlag(root, *word);
+      if (flag != nullptr && flag->get_items_expected_max() > 0 && word + 1 != words.end())
+        sorted.rest.push_back(*++word);
     } else if (const CLI::App* const named =
                    positionals == 0 ? FindSubcommand(*command, *word) : nullptr) {
       sorted.names.push_back(*word);
@@ -293,10 +345,13 @@ SortedWords SortWords(const CLI::App& root, const Words& words) {
     } else if (*word == "help" && command == &root) {
       sorted.rest.emplace_back("--help");
     } else {
+      if (positionals == 0 && flags_are_known && !Subcommands(*command).empty())
+        sorted.unknown_name = *word;
       sorted.rest.push_back(*word);
       ++positionals;
     }
   }
+  sorted.command = command;
   return sorted;
 }
 
@@ -388,18 +443,22 @@ class CommandLine {
     words.insert(words.end(), sorted.rest.begin(), sorted.rest.end());
     std::string error;
     try {
-      // CLI11 expects the arguments in reverse order.
-      app_.parse(Words(words.rbegin(), words.rend()));
+      if (sorted.unknown_name) {
+        error = UnknownSubcommand(app_, *sorted.command, *sorted.unknown_name);
+      } else {
+        // CLI11 expects the arguments in reverse order.
+        app_.parse(Words(words.rbegin(), words.rend()));
+      }
     } catch (const CLI::CallForHelp&) {
       std::fputs((app_.help() + (sorted.names.empty() ? "" : kSubcommandFooter)).c_str(), stdout);
       return 0;
     } catch (const CLI::ParseError& failure) {
-      error = DescribeMistake(failure);
+      error = DescribeMistake(*sorted.command, failure);
     }
     if (json_ || std::ranges::count(words, "--json") != 0) EnableJson();
     if (error.empty()) return FinishOutput(RunAction());
-    const std::string command = sorted.names.empty() ? "" : ShellCommand(sorted.names) + " ";
-    return FinishOutput(Fail(error + "; see kiwi-ctl " + command + "--help"));
+    error += error.ends_with('?') ? " See " : "; see ";
+    return FinishOutput(Fail(error + PathOf(*sorted.command) + " --help"));
   }
 
  private:
@@ -412,13 +471,13 @@ class CommandLine {
 
   // Returns the message for a parse error. For unexpected arguments, CLI11's own message is not
   // used, because it would print them, and one may be a password.
-  std::string DescribeMistake(const CLI::ParseError& failure) const {
+  std::string DescribeMistake(const CLI::App& command, const CLI::ParseError& failure) const {
     for (const std::string& word : app_.remaining(/*recurse=*/true)) {
       if (word.starts_with("--") && word != "--")
-        return "unknown flag " + word.substr(0, word.find('='));
+        return UnknownFlag(command, word.substr(0, word.find('=')));
     }
     if (dynamic_cast<const CLI::ExtrasError*>(&failure) == nullptr) return failure.what();
-    return app_.get_subcommands().empty() ? "unknown subcommand" : "unexpected arguments";
+    return "unexpected arguments";
   }
 
   int RunAction() {

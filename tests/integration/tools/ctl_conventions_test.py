@@ -95,6 +95,19 @@ def test_mistakes_and_the_version_are_json_too():
     assert result_of(ctl("--version", "--json"))["version"] == version
 
 
+@pytest.mark.parametrize("line, meant", [
+    ("stauts --local", "kiwi-ctl status"), ("--timeout=1 bakup file", "kiwi-ctl backup"),
+    ("help stauts", "kiwi-ctl status"), ("shard ad 127.0.0.1:1", "kiwi-ctl shard add"),
+    ("shard spare lst", "kiwi-ctl shard spare list"), ("drain 2", "kiwi-ctl shard drain"),
+    ("shard rebalance", "kiwi-ctl rebalance"), ("--pasword secret status", "--password"),
+    ("rebalance --dryrun", "--dry-run"), ("status --dryrun", None), ("xyzzy-secret", None),
+])
+def test_a_mistyped_name_gets_a_suggestion(line, meant):
+    message = refusal(ctl(*line.split()))
+    assert "unknown" in message and "secret" not in message
+    assert re.findall(r'did you mean "(.*)"', message) == ([meant] if meant else [])
+
+
 def test_a_flag_may_precede_its_subcommand(node, tmp_path):
     succeeded(ctl("--local", "status", node=node))
     succeeded(ctl("--poll-ms", 5, "--once", "archive", tmp_path / "status", node=node))
