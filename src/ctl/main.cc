@@ -31,7 +31,6 @@
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
 #include "ctl/import/import.h"
-#include "ctl/import/source.h"
 #include "ctl/keys.h"
 #include "ctl/local_cluster.h"
 #include "ctl/offline/commands.h"
@@ -41,6 +40,7 @@
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
+#include "ctl/url.h"
 #include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
@@ -120,6 +120,7 @@ struct Forwarder {
   // Determines whether the command is still needed, and whether the operator must confirm it. If
   // null, the command is always sent without confirmation.
   Preview (*preview)(const Value& status, const Words& args) = nullptr;
+  std::optional<size_t> client_address_at = {};  // The argument whose port may be omitted.
 };
 
 Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
@@ -138,7 +139,7 @@ Preview PreviewSkipPoison(const Value& status, const Words& args) {
 constexpr int kMany = 64;
 constexpr Forwarder kRaftForwarders[] = {
     {"add", "Add an uninitialized node as a new member", "RAFT.NODE ADD", Recipient::kLeader,
-     "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3, PreviewAdd},
+     "ID RAFT-HOST:PORT [CLIENT-HOST[:PORT]]", 2, 3, PreviewAdd, 2},
     {"join", "Join --node, which must be uninitialized, to a cluster", "RAFT.CLUSTER JOIN",
      Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany, PreviewJoin},
     {"address", "Change the Raft address of an unreachable member", "RAFT.NODE ADDRESS",
@@ -238,7 +239,11 @@ Status Forward(const ClusterClientOptions& options, const Forwarder& forwarder, 
   }
   std::istringstream text(forwarder.command);
   Words command(std::istream_iterator<std::string>(text), {});
-  command.insert(command.end(), args.begin(), args.end());
+  for (size_t i = 0; i < args.size(); ++i) {
+    const std::optional<Address> address =
+        forwarder.client_address_at == i ? ParseClientAddress(args[i]) : std::nullopt;
+    command.push_back(address ? address->ToString() : args[i]);
+  }
   KIWI_ASSIGN_OR_RETURN(const Value reply, send(command));
   PrintReply(reply);
   return {};
@@ -513,15 +518,40 @@ class CommandLine {
     return flags;
   }
 
-  Status CompleteConnection() {
+  // Parses the values of --node into `connection_`, and returns the first URL among them, if any.
+  // Errors never quote a value, because it may contain a password.
+  Result<std::optional<ServerUrl>> ParseNodes() {
+    std::optional<ServerUrl> first;
     for (const std::string& text : nodes_) {
-      // Reject "user:password@host", because later messages would print the address with the
-      // password.
-      if (text.find('@') != std::string::npos) {
-        return {StatusCode::kInvalidArgument, "--node takes host:port; see --user and --password"};
+      const std::optional<ServerUrl> url = ParseServerUrl(text);
+      const std::optional<Address> node = url ? url->address : ParseClientAddress(text);
+      if (!node) {
+        return Status(StatusCode::kInvalidArgument,
+                      "--node takes HOST[:PORT] or redis[s]://[USER:PASSWORD@]HOST[:PORT]; in a "
+                      "password, write a comma as %2C");
       }
-      KIWI_ASSIGN_OR_RETURN(Address node, ParseAddress(text));
-      connection_.nodes.push_back(std::move(node));
+      connection_.nodes.push_back(*node);
+      if (!url) continue;
+      if (url->selects_database) {
+        return Status(StatusCode::kInvalidArgument,
+                      "kiwi-ctl acts on all databases, so end the URL of --node after the port");
+      }
+      if (!first) first = url;
+      if (url->tls != first->tls || url->user != first->user || url->password != first->password) {
+        return Status(StatusCode::kInvalidArgument,
+                      "all URLs of --node must agree in TLS, user and password");
+      }
+    }
+    return first;
+  }
+
+  Status CompleteConnection() {
+    ReadSecretVariable("KIWI_CTL_NODE");  // Hides a URL's password from the process list.
+    KIWI_ASSIGN_OR_RETURN(const std::optional<ServerUrl> url, ParseNodes());
+    if (url) {
+      tls_ |= url->tls;
+      if (connection_.connect.user.empty()) connection_.connect.user = url->user;
+      if (password_.empty() && password_file_.empty()) password_ = url->password;
     }
     connection_.timeout_ms = int64_t{timeout_s_} * 1000;
     KIWI_ASSIGN_OR_RETURN(connection_.connect.password, FindPassword(password_, password_file_));
@@ -549,8 +579,9 @@ class CommandLine {
   }
 
   void AddGlobalOptions() {
-    app_.add_option("--node", nodes_, "Any member (default 127.0.0.1:6379); may be repeated")
-        ->option_text("HOST:PORT")
+    app_.add_option("--node", nodes_,
+                    "Any member, or its redis[s]:// URL (default 127.0.0.1:6379); may be repeated")
+        ->option_text("HOST[:PORT]")
         ->delimiter(',')
         ->allow_extra_args(false);
     app_.add_option("--user", connection_.connect.user, "Log in as this ACL user")

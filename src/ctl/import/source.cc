@@ -7,8 +7,8 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <charconv>
 #include <chrono>
+#include <optional>
 #include <sstream>
 #include <thread>
 #include <utility>
@@ -17,6 +17,7 @@
 #include "base/process.h"
 #include "ctl/import/pipeline.h"
 #include "ctl/shards/topology.h"
+#include "ctl/url.h"
 
 namespace kiwi::ctl {
 
@@ -28,23 +29,6 @@ using client::Client;
 using client::Value;
 
 constexpr int64_t kSourceReplyMs = 10'000;
-
-// Decodes the escapes of a URL, such as "%40" for "@".
-std::string DecodePercent(std::string_view text) {
-  std::string out;
-  for (size_t i = 0; i < text.size(); ++i) {
-    int code = 0;
-    if (text[i] == '%' && i + 2 < text.size() &&
-        std::from_chars(text.data() + i + 1, text.data() + i + 3, code, 16).ptr ==
-            text.data() + i + 3) {
-      out += static_cast<char>(code);
-      i += 2;
-    } else {
-      out += text[i];
-    }
-  }
-  return out;
-}
 
 bool RefusesConnection(const addrinfo& address) {
   const int fd = socket(address.ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -60,39 +44,19 @@ bool RefusesConnection(const addrinfo& address) {
 }  // namespace
 
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect) {
-  const Status malformed(StatusCode::kInvalidArgument,
-                         "the source is neither a file nor redis[s]://[user:password@]host[:port]");
-  const std::string scheme = connect.tls != nullptr ? "rediss://" : "redis://";
-  if (!url.starts_with(scheme)) return malformed;
-  std::string rest = url.substr(scheme.size());
-  SourceAddress source{.address = {}, .connect = std::move(connect)};
-  if (const size_t at = rest.rfind('@'); at != std::string::npos) {
-    const size_t colon = std::min(rest.find(':'), at);
-    source.connect.user = DecodePercent(std::string_view(rest).substr(0, colon));
-    if (colon < at)
-      source.connect.password =
-          DecodePercent(std::string_view(rest).substr(colon + 1, at - colon - 1));
-    rest.erase(0, at + 1);
+  const std::optional<ServerUrl> parsed = ParseServerUrl(url);
+  if (!parsed) {
+    return Status(StatusCode::kInvalidArgument,
+                  "the source is neither a file nor redis[s]://[user:password@]host[:port]");
   }
-  if (source.connect.password.empty()) {
-    source.connect.password = ReadSecretVariable("KIWI_IMPORT_AUTH");
+  if (parsed->selects_database) {
+    return Status(StatusCode::kInvalidArgument,
+                  "an import copies all databases, so end the URL after the port");
   }
-  if (const size_t slash = rest.find('/'); slash != std::string::npos) {
-    if (rest.substr(slash) != "/" && rest.substr(slash) != "/0") {
-      return Status(StatusCode::kInvalidArgument,
-                    "an import copies all databases, so end the URL after the port");
-    }
-    rest.erase(slash);
-  }
-  const size_t host_end = rest.starts_with('[') ? rest.find(']') : 0;
-  if (rest.find(':', host_end) == std::string::npos) rest += ":6379";
-  const Result<Address> address = ParseAddress(rest);
-  if (!address.ok() || rest.find(':', host_end) != rest.rfind(':') ||
-      rest.find_first_of("?#") != std::string::npos) {
-    return malformed;
-  }
-  source.address = *address;
-  return source;
+  connect.user = parsed->user;
+  connect.password =
+      parsed->password.empty() ? ReadSecretVariable("KIWI_IMPORT_AUTH") : parsed->password;
+  return SourceAddress{.address = parsed->address, .connect = std::move(connect)};
 }
 
 std::string NamedValue(const std::string& line, char separator, const std::string& name) {

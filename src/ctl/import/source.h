@@ -24,16 +24,14 @@ namespace kiwi::ctl {
 // connections.
 inline constexpr char kImportClientName[] = "kiwi-ctl-import";
 
-// redis[s]://[[user]:password@]host[:port][/0]
 struct SourceAddress {
   Address address;
   client::ConnectOptions connect;
   ServerIdentity identity = {};  // Verified by each connection.
 };
-inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
-// Parses a source URL. `connect` must have a TLS context if and only if IsTlsUrl(url). The
-// credentials come from the URL or from KIWI_IMPORT_AUTH. Error messages never quote the URL, which
-// may contain a password.
+// Parses a source URL (ctl/url.h). `connect` must have a TLS context if and only if IsTlsUrl(url).
+// The credentials come from the URL or from KIWI_IMPORT_AUTH. Error messages never quote the URL,
+// which may contain a password.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
 
 // Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the

@@ -121,6 +121,34 @@ def test_flags_come_from_the_environment_unless_given(node):
     assert result_of(ctl("status", env=env, node=node))["health"] == "healthy"
 
 
+@pytest.mark.parametrize("given, address", [
+    ("127.0.0.9", "127.0.0.9:6379"), ("valkey://127.0.0.9/0", "127.0.0.9:6379"), ("::ffff:127.0.0.9", "127.0.0.9:6379"),
+    ("[::ffff:127.0.0.9]", "127.0.0.9:6379"), ("[::1]:1", "::1:1"), ("::1:1", "::1:1"),
+])
+def test_the_port_of_a_node_is_optional(given, address):
+    assert f"{address}: " in refusal(ctl("--node", given, "create"))  # `create` reports a failed connection at once.
+
+
+def test_the_client_port_of_a_new_member_is_optional(start_node):
+    node = start_node({"raft.port": free_port(), "raft.bootstrap": "yes"})
+    succeeded(ctl("add", 2, "127.0.0.1:1", "127.0.0.9", node=node))
+    assert "127.0.0.9:6379" in str(node.command("RAFT.STATUS"))
+
+
+def test_a_node_may_be_a_url(start_node):
+    node = start_node()
+    ok(node.command("ACL", "SETUSER", "o:p", "on", ">p@s/s,%", "~*", "+@all"))
+    at = f"127.0.0.1:{node.port}"
+    url, wrong = f"redis://o%3Ap:p%40s%2Fs%2C%25@{at}", f"valkey://o%3Ap:secret@{at}/0"
+    succeeded(ctl("--node", url, "checkpoint", env={"REDISCLI_AUTH": "other"}))
+    succeeded(ctl("checkpoint", env={"KIWI_CTL_NODE": f"{url},{at}"}))
+    succeeded(ctl("--node", wrong, "--password", "p@s/s,%", "checkpoint"))
+    for given, error in ((wrong, "WRONGPASS"), (f"{url},{wrong}", "must agree"), (f"u:secret@{at}", "--node takes"),
+                         (f"http://u:secret@{at}", "--node takes"), (f"redis://:secret@{at}/2", "all databases")):
+        message = refusal(ctl("--node", given, "checkpoint"))
+        assert error in message and "secret" not in message
+
+
 @pytest.mark.parametrize("line, expected", [
     ("sta", ["status"]), ("--node x shard spare ''", ["add", "remove", "list"]), ("shard remove --d", ["--dry-run"]),
     ("backup --j", ["--json"]), ("backup ''", []),

@@ -154,7 +154,7 @@ def test_a_local_cluster_starts_with_a_password(tmp_path):
 
 def test_invalid_arguments_fail():
     for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["checkpoint", "now"], ["fault"],
-                  ["cluster"], ["--node"], ["--node", "x", "status"], ["--timeout", "0", "status"]):
+                  ["cluster"], ["--node"], ["--node", "x:y", "status"], ["--timeout", "0", "status"]):
         result = ctl(*words)
         assert result.returncode == 1 and result.stdout == "" and result.stderr, (words, result)
 

@@ -44,6 +44,13 @@ def test_certificates_are_verified(start_node, tmp_path, flags, error):
     assert result.returncode == bool(error) and (error or "") in result.stderr, result
 
 
+@pytest.mark.parametrize("scheme", ["rediss", "valkeys"])
+def test_the_scheme_of_a_url_turns_tls_on(start_node, scheme):
+    own = certificates.client()
+    succeeded(ctl("--node", f"{scheme}://localhost:{start_node(tls=True).port}", "--cacert", own.ca, "--cert", own.cert,
+                  "--key", own.key, "checkpoint"))
+
+
 def test_a_certificate_without_tls_is_refused():
     for words in (["--cacert", "ca.crt", "status"], ["import", "--source-cacert", "ca.crt", "redis://127.0.0.1:1"]):
         refused = ctl(*words)
