@@ -79,6 +79,7 @@ bool IsRetryable(const Value& reply) {
 }
 
 Status OutcomeUnknown(const Status& broken) {
+  if (broken.code() != StatusCode::kNetwork) return broken;  // The server has read no command.
   return {StatusCode::kUnknownOutcome, std::string(broken.message()) +
                                            "; it is not known whether the command took effect: see "
                                            "kiwi-ctl status"};

@@ -563,6 +563,11 @@ class CommandLine {
   // wrongly believe that the traffic is encrypted.
   Status CompleteTls() {
     const bool source_tls = IsTlsUrl(import_.source);
+    import_.source_connect.tls_advice =
+        source_tls ? "use redis:// for the source" : "use rediss:// for the source";
+    connection_.connect.tls_advice =
+        tls_ ? "leave out --tls and rediss://, or name the node's TLS port"
+             : "pass --tls, and --cacert, --cert and --key if the node needs them";
     if (source_tls_flags_.given() && !source_tls) {
       return {StatusCode::kInvalidArgument, "the --source- flags need a rediss:// source"};
     }

@@ -11,6 +11,7 @@
 #include <cstring>
 #include <string_view>
 
+#include "base/clock.h"
 #include "base/numbers.h"
 #include "net/resp/reply_check.h"
 #include "net/tls/session.h"
@@ -19,6 +20,14 @@ namespace kiwi::client {
 namespace {
 
 constexpr size_t kChunkBytes = 64 << 10;
+
+// A plain port may never answer a TLS handshake, because it waits for the end of a line. So the
+// port is probed once a handshake has taken this long.
+constexpr int64_t kSlowHandshakeMs = 500;
+// A TLS record with an empty ClientHello, which a TLS server answers with an alert.
+constexpr std::string_view kEmptyClientHello("\x16\x03\x01\x00\x04\x01\x00\x00\x00", 9);
+constexpr char kTlsAlertRecord = 0x15;
+constexpr int64_t kAlertMs = 1000;
 
 timeval ToTimeval(int64_t ms) { return {.tv_sec = ms / 1000, .tv_usec = ms % 1000 * 1000}; }
 
@@ -86,8 +95,8 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out) 
   }
 }
 
-Client::Client(redisContext* context, std::string address)
-    : context_(context), address_(std::move(address)) {}
+Client::Client(redisContext* context, Address address, std::string tls_advice)
+    : context_(context), address_(std::move(address)), tls_advice_(std::move(tls_advice)) {}
 
 Client::~Client() {
   if (tls_ != nullptr) tls_->Shutdown();
@@ -101,7 +110,7 @@ Result<std::unique_ptr<Client>> Client::Connect(const Address& address,
       redisConnectWithTimeout(address.host.c_str(), address.port, connect_timeout);
   if (context == nullptr)
     return Status(StatusCode::kNetwork, address.ToString() + ": out of memory");
-  std::unique_ptr<Client> client(new Client(context, address.ToString()));
+  std::unique_ptr<Client> client(new Client(context, address, options.tls_advice));
   if (context->err != 0) return client->Broken(context->errstr);
   client->SetTimeout(timeout_ms);
   if (options.tls != nullptr) {
@@ -115,8 +124,24 @@ Result<std::unique_ptr<Client>> Client::Connect(const Address& address,
 Status Client::StartTls(const tls::Context& context, const std::string& server_name) {
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<tls::Session> session,
                         tls::Session::Connect(context, fd(), server_name));
-  const Result<tls::Progress> progress = session->Handshake();
-  if (!progress.ok()) return progress.status().WithContext(address_);
+  const int64_t timeout_ms = timeout_ms_;
+  const int64_t deadline_ms = SystemClock().MonotonicNs() / kNsPerMs + timeout_ms;
+  const auto left_ms = [deadline_ms] {
+    return std::max<int64_t>(1, deadline_ms - SystemClock().MonotonicNs() / kNsPerMs);
+  };
+  if (!tls_advice_.empty()) SetTimeout(std::min(kSlowHandshakeMs, (timeout_ms + 1) / 2));
+  Result<tls::Progress> progress = session->Handshake();
+  if (!tls_advice_.empty() && (!progress.ok() || *progress != tls::Progress::kDone)) {
+    if (const std::optional<char> first = Probe("PING\r\n", left_ms());
+        first == '+' || first == '-') {
+      return {StatusCode::kInvalidArgument,
+              address_.ToString() + " does not use TLS; " + tls_advice_};
+    }
+    SetTimeout(left_ms());
+    if (progress.ok()) progress = session->Handshake();
+  }
+  SetTimeout(timeout_ms);
+  if (!progress.ok()) return progress.status().WithContext(address_.ToString());
   if (*progress != tls::Progress::kDone) return Broken("no reply to the TLS handshake");
   tls_ = std::move(session);
   // In TLS 1.3 the handshake completes before the server has checked our certificate. Send a PING
@@ -124,6 +149,22 @@ Status Client::StartTls(const tls::Context& context, const std::string& server_n
   const Status pinged = Command({"PING"}).status();
   if (pinged.ok() || tls_->error().empty()) return pinged;
   return {StatusCode::kInvalidArgument, std::string(pinged.message())};
+}
+
+std::optional<char> Client::Probe(std::string_view bytes, int64_t timeout_ms) const {
+  const Result<std::unique_ptr<Client>> probe = Connect(address_, {}, timeout_ms);
+  if (!probe.ok() || !(*probe)->Write(bytes).ok() || !(*probe)->AwaitInput().ok())
+    return std::nullopt;
+  char first = 0;
+  const Result<std::optional<size_t>> size = (*probe)->ReadSome(&first, 1);
+  return size.ok() && *size == size_t{1} ? std::optional(first) : std::nullopt;
+}
+
+Status Client::ExplainClosure(const Status& broken) const {
+  if (tls_ != nullptr || tls_advice_.empty() ||
+      Probe(kEmptyClientHello, kAlertMs) != kTlsAlertRecord)
+    return broken;
+  return {StatusCode::kInvalidArgument, address_.ToString() + " expects TLS; " + tls_advice_};
 }
 
 Status Client::LogIn(const ConnectOptions& options) {
@@ -134,7 +175,7 @@ Status Client::LogIn(const ConnectOptions& options) {
   if (!reply.error) return {};
   const bool secret = EchoesArgument(reply, auth[1]);
   return {StatusCode::kInvalidArgument,
-          address_ + ": " + (secret ? "ERR the server refuses AUTH" : reply.text)};
+          address_.ToString() + ": " + (secret ? "ERR the server refuses AUTH" : reply.text)};
 }
 
 void Client::SetTimeout(int64_t timeout_ms) {
@@ -160,12 +201,14 @@ Result<std::vector<Value>> Client::Exchange(size_t count) {
     // If the server refused our certificate, it sent a TLS alert before closing. Prefer that error
     // to the send error.
     const Status received = ReadReplies(&replies);
-    return !received.ok() && tls_ != nullptr && !tls_->error().empty() ? received : sent;
+    return !received.ok() && tls_ != nullptr && !tls_->error().empty() ? received
+                                                                       : ExplainClosure(sent);
   }
   while (replies.size() < count) {
     if (tls_ == nullptr || !tls_->HasBuffered()) KIWI_RETURN_IF_ERROR(AwaitInput());
     const Status received = ReadReplies(&replies);
-    if (replies.size() < count) KIWI_RETURN_IF_ERROR(received);
+    if (!replies.empty()) tls_advice_.clear();
+    if (replies.size() < count && !received.ok()) return ExplainClosure(received);
   }
   replies.resize(count);
   return replies;
@@ -247,7 +290,7 @@ Status Client::ParseReplies(std::vector<Value>* replies) {
 }
 
 Status Client::Broken(const std::string& why) const {
-  return {StatusCode::kNetwork, address_ + ": " + why};
+  return {StatusCode::kNetwork, address_.ToString() + ": " + why};
 }
 
 Status Client::BrokenBy(int error) const {

@@ -56,11 +56,15 @@ struct ConnectOptions {
   // The name that the server's certificate must contain; also sent as SNI. If empty, the host that
   // the client connects to is used.
   std::string server_name = {};
+  // If set, a connection that fails before the first reply probes whether the port disagrees with
+  // `tls`, over a second connection. If it does, the error ends with this advice.
+  std::string tls_advice = {};
 };
 
 // Except for Connect, methods fail only with kNetwork, which means that the connection broke and it
 // is not known which commands took effect. An error reply from the server is not a failure; it is
-// returned as a Value.
+// returned as a Value. With ConnectOptions::tls_advice, the first command on a plain connection
+// fails with kInvalidArgument if the port expects TLS. That command has had no effect.
 class Client {
  public:
   // Connects and logs in. Returns kNetwork if nobody answers, and kInvalidArgument if the login or
@@ -97,9 +101,14 @@ class Client {
   Status ReadReplies(std::vector<Value>* replies);
 
  private:
-  Client(redisContext* context, std::string address);
+  Client(redisContext* context, Address address, std::string tls_advice);
 
   Status StartTls(const tls::Context& context, const std::string& server_name);
+  // Sends `bytes` over a new connection, and returns the first byte of the answer, or nullopt if
+  // none arrives in time.
+  std::optional<char> Probe(std::string_view bytes, int64_t timeout_ms) const;
+  // Returns `broken`, or a more helpful error if the cause is that the port expects TLS.
+  Status ExplainClosure(const Status& broken) const;
   Status LogIn(const ConnectOptions& options);
   // Sends `unsent_`, and waits for `count` replies.
   Result<std::vector<Value>> Exchange(size_t count);
@@ -111,7 +120,8 @@ class Client {
   Status BrokenBy(int error) const;
 
   redisContext* const context_;  // Only its socket and its reply parser are used.
-  const std::string address_;
+  const Address address_;
+  std::string tls_advice_;  // Cleared by the first reply.
   std::unique_ptr<tls::Session> tls_;
   std::string unsent_;
   int64_t timeout_ms_ = 0;

@@ -6,6 +6,7 @@ import pty
 import re
 import shlex
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -76,6 +77,28 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
     assert results["key create"]["keys"][0]["role"] == "encrypts"
     assert results["fault list"]["reply"][0]["kind"] == "slow-disk"
     assert results["recover"]["recovered"] == [] and results["create"]["created"] is False
+
+
+@pytest.mark.parametrize("tls", [True, False])
+def test_every_subcommand_recognises_a_wrong_choice_of_tls(start_node, journals, tmp_path, tls):
+    """A subcommand that retried instead would outlast the limit of ctl()."""
+    at = f"127.0.0.1:{start_node(tls=tls).port}"
+    flags, error = ([], "expects TLS; pass --tls") if tls else (["--tls"], "does not use TLS; leave out --tls")
+    succeeded(ctl("key", "create", tmp_path / "keys"))
+    succeeded(ctl("key", "add", tmp_path / "keys"))
+    target = start_node()
+    arguments = ARGUMENTS | {"import": f"redis://127.0.0.1:{target.port}"}
+    offline = {"restore", "check", "log", "salvage", "completion", "cluster create", "key create", "key add",
+               "key list"}
+
+    def run(name):
+        words = f"{name} {arguments.get(name, '')}".format(dir=tmp_path).split()
+        return ctl("--node", at, "--timeout", 600, *flags, *words)
+    with ThreadPoolExecutor(8) as pool:
+        for done in pool.map(run, {" ".join(words) for words in subcommands()} - offline):
+            assert error in refusal(done), done
+    scheme, needed = ("redis", "rediss") if tls else ("rediss", "redis")
+    assert f"use {needed}:// for the source" in refusal(ctl("import", f"{scheme}://{at}", node=target))
 
 
 def test_log_and_import_report_json(start_node, journals, tmp_path):
