@@ -168,8 +168,11 @@ Status CheckNoPathNeeds(const KeyIds& retired, const KeyFile& file,
                 [&retired](storage::KeyId id) { return std::ranges::count(retired, id) != 0; });
   KIWI_ASSIGN_OR_RETURN(const auto keys, storage::Keyring::Parse(file.TextOf(rest)));
   for (const std::string& path : paths) {
-    KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = path, .log_dir = {}, .keys = keys})
-                             .WithContext("the remaining keys do not open " + path));
+    Status opened = CheckKeysOpen({.path = path, .log_dir = {}, .keys = keys});
+    // A keyring without a real key advises --key-file, which this command does not take.
+    if (opened.code() == StatusCode::kConfig && rest == KeyIds{storage::kNoKey})
+      opened = {StatusCode::kConfig, "it is encrypted"};
+    KIWI_RETURN_IF_ERROR(opened.WithContext("the remaining keys do not open " + path));
   }
   return {};
 }

@@ -81,9 +81,17 @@ int StartLocalCluster(LocalClusterOptions options, const client::ConnectOptions&
   return ExitCode(RunLocalCluster(options, &SystemClock()));
 }
 
-int Restore(const std::string& file, const std::string& dir, const Words& server_args) {
+int Restore(const std::string& file, const std::string& dir, const storage::KeySource& keys,
+            const Words& server_args) {
   Words args = {SiblingProgram("kiwi-server"), "--dir", dir, "--restore-from", file};
+  if (!keys.file.empty()) args.insert(args.end(), {"--key-file", keys.file});
+  if (!keys.command.empty()) args.insert(args.end(), {"--key-command", keys.command});
   args.insert(args.end(), server_args.begin(), server_args.end());
+  // Translate the key flags here, because those after DIR have bypassed kiwi-ctl's parser.
+  for (std::string& arg : args) {
+    const std::string name = arg.substr(0, arg.find('='));
+    if (name == "--key-file" || name == "--key-command") arg.insert(2, "storage.encryption-");
+  }
   std::vector<char*> argv;
   for (std::string& arg : args) argv.push_back(arg.data());
   argv.push_back(nullptr);
@@ -442,7 +450,7 @@ class CommandLine {
     local_.server_args = sorted.server_args;
     OverwriteArguments(argv, MaskPasswords(given));
     OverwriteArguments(argv.last(sorted.server_args.size()),
-                       config::MaskSecrets(sorted.server_args));
+                       MaskPasswords(config::MaskSecrets(sorted.server_args)));
 
     Words words = sorted.names;
     words.insert(words.end(), sorted.rest.begin(), sorted.rest.end());
@@ -889,12 +897,15 @@ class CommandLine {
                      "Back up the node's data even if it may lack acknowledged writes");
     AddKeyOptions(backup);
 
-    CLI::App* const restore = Add(&app_, "restore", "Start a clone from a backup or an archive",
-                                  [this] { return Restore(file_, dir_, local_.server_args); });
+    CLI::App* const restore =
+        Add(&app_, "restore", "Start a clone from a backup or an archive",
+            [this] { return Restore(file_, dir_, key_source_, local_.server_args); });
     restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
+    AddKeyOptions(restore);
+    restore->get_option("--key-file")->description("The master keys of the backup and the clone");
     restore->footer(
-        "All arguments after DIR are passed to kiwi-server, for example:\n"
+        "All other arguments after DIR are passed to kiwi-server, for example:\n"
         "  --until-index INDEX[:RECORD]  Stop before this command of the archive\n"
         "  --until-time TIME             Stop before this time, such as 2026-03-01T12:00:00Z\n"
         "  --keep-ttl                    Give keys the TTL that remained at the restore point");

@@ -269,7 +269,8 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
     }
     if (last) {
       PrintNote("the source stays paused, and is no longer watched: " + remaining);
-      PrintNote("move these clients to Kiwi. To roll back instead, use kiwi-ctl import --unpause");
+      PrintNote(
+          "move these clients to Kiwi. To roll back instead, use kiwi-ctl import --unpause URL");
       return {};
     }
     if (!remaining.empty()) seen_ns = now_ns;
@@ -879,7 +880,7 @@ Status ServerImport::Commit() {
     // this process is killed.
     PrintNote(
         "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
-        "import --unpause undoes that");
+        "import --unpause URL undoes that");
     // If an earlier cutover has paused the source, Undo must not be called, because it would lift
     // that pause too.
     const bool paused_before = fence_->HasEarlierCommit();

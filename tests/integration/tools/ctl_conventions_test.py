@@ -1,5 +1,7 @@
 """The conventions that all subcommands of kiwi-ctl share: help, flags, JSON, consent, repetition and health."""
+import contextlib
 import functools
+import itertools
 import json
 import os
 import pty
@@ -13,8 +15,9 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY
 from testing.ctl import ctl, ctl_command, refusal, succeeded
+from testing.keys import KEY_FILE
 from testing.ports import free_port
-from testing.resp import ok
+from testing.resp import Client, ok
 from testing.shards import raft_address, start_uninitialized
 from testing.wait import wait_until
 
@@ -28,6 +31,13 @@ ARGUMENTS = {
     "log": "{dir}/archive", "salvage": "{dir}/backup {dir}/salvaged", "import": "{dir}/absent", "completion": "bash",
     "fault inject": "slow-disk 1", "cluster create": "--dir {dir}/local --ports 1,2 --nodes 3",
 }
+# Words that follow "kiwi-ctl" in a message without being meant as a subcommand.
+PROSE = {"acts", "cannot", "finds", "help", "needs"}
+
+
+@functools.cache
+def server_options():
+    return set(re.findall(r"^\| `([\w.-]+)`", (paths.ROOT / "docs/reference/options.md").read_text(), re.M))
 
 
 @functools.cache
@@ -129,6 +139,71 @@ def test_a_mistyped_name_gets_a_suggestion(line, meant):
     message = refusal(ctl(*line.split()))
     assert "unknown" in message and "secret" not in message
     assert re.findall(r'did you mean "(.*)"', message) == ([meant] if meant else [])
+
+
+def cpp_texts(source):
+    """Returns the string literals of C++ source. Adjacent literals are joined."""
+    literal = r'"(?:[^"\\\n]|\\.)*"'
+    runs = re.findall(rf"//.*|'(?:[^'\\]|\\.)'|((?:{literal}\s*)+)", source)
+    return ["".join(piece[1:-1] for piece in re.findall(literal, run)) for run in runs if run]
+
+
+def advised_commands():
+    """Yields (file, words) for each mention of kiwi-ctl in a message, or in the code of a document."""
+    for path in (paths.ROOT / "src").rglob("*"):
+        if path.suffix in (".cc", ".h"):
+            for text in cpp_texts(path.read_text()):
+                for line in re.findall(r"kiwi-ctl (?=(.*?)(?:[;,.:)`']\s|[;`']|\\n|kiwi-ctl|$))", text):
+                    yield path, line.split()
+    for path in [*paths.ROOT.glob("*.md"), *(paths.ROOT / "docs").rglob("*.md"), *(paths.ROOT / "src").rglob("*.md")]:
+        if path.name != "CHANGELOG.md" and "decisions" not in path.parts:  # These also tell of former flags.
+            for line in re.findall(r"(?:`|\$ )kiwi-ctl ([^`|;&#\n]*)", path.read_text()):
+                yield path, line.split()
+
+
+def test_every_advised_subcommand_and_flag_exists():
+    @functools.cache
+    def flags(*command):
+        return set(re.findall(r"(?:^  |,)(--[\w-]+)", succeeded(ctl(*command, "--help")), re.M))
+    commands = {leaf[:size] for leaf in subcommands() for size in range(1, len(leaf) + 1)}
+    checked, wrong = set(), []
+    for path, words in advised_commands():
+        command = ()
+        for word in itertools.takewhile(lambda word: word != "--", words):
+            command += (word,) * ((*command, word) in commands)
+        if not command and words and re.fullmatch(r"[a-z][a-z-]*", words[0]) and words[0] not in PROSE:
+            wrong.append((path.name, words))
+        for flag in re.findall(r"(?<!\S)--[a-z][\w.-]*\w", " ".join(words).partition(" -- ")[0]):
+            checked.add((*command, flag))
+            for_server = command == ("restore",) and flag[2:] in server_options()
+            if flag not in flags() | flags(*command) and not for_server:
+                wrong.append((path.name, words))
+    assert not wrong
+    assert {("backup", "--stale"), ("key", "add", "--decrypt-only"), ("import", "--unpause")} <= checked
+
+
+@pytest.mark.parametrize("line", [
+    "--key-file {keys} restore {backup} {dir}", "restore {backup} {dir} --key-file={keys}",
+    "restore {backup} {dir} --key-command 'cat {keys}'",
+])
+def test_restore_takes_the_key_flags(start_node, tmp_path, line):
+    keys, backup, port = tmp_path / "keys", tmp_path / "backup", free_port()
+    succeeded(ctl("key", "create", keys))
+    node = start_node({KEY_FILE: keys})
+    ok(node.command("SET", "key", "value"))
+    succeeded(ctl("backup", backup, node=node))
+    assert "pass --key-file" in refusal(ctl("restore", backup, tmp_path / "refused", "--port", port))
+    words = shlex.split(line.format(keys=keys, backup=backup, dir=tmp_path / "clone"))
+    with subprocess.Popen(ctl_command(*words, "--port", port)) as clone:
+        def restored():
+            assert clone.poll() is None
+            with contextlib.suppress(OSError), Client(port) as client:
+                return client.command("GET", "key") == b"value"
+            return False
+        try:
+            wait_until("the clone serves the key", restored)
+        finally:
+            clone.terminate()
 
 
 def test_a_flag_may_precede_its_subcommand(node, tmp_path):

@@ -135,3 +135,6 @@ def test_old_backups_keep_a_key_or_get_it_back(tmp_path, keys, start_node):
 
     succeeded(ctl("key", "add", keys, "--from", f"{keys}.retired", "--decrypt-only"))
     assert start_node({KEY_FILE: keys, "restore-from": tmp_path / "old"}).command("GET", "a") == b"1"
+
+    succeeded(ctl("key", "add", keys, "none"))
+    assert refusal("retire", keys, "--keep-for", tmp_path / "new", node=node).endswith(": it is encrypted\n")
