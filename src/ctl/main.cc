@@ -793,9 +793,10 @@ class CommandLine {
           return ExitCode(one.ok() ? ReplaceMember(connection_, args_, yes_) : one);
         });
     replace->add_option("argument", args_)
-        ->option_text("ID [RAFT-HOST:PORT]")
+        ->option_text("ID [RAFT-HOST:PORT] | RAFT-HOST:PORT")
         ->expected(1, 2)
         ->required();
+    replace->footer("Given only an address, it also brings back a node that has been removed.");
   }
 
   void AddRecover() {

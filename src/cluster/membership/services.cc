@@ -117,6 +117,7 @@ void Services::AddStats(metrics::Report& out) {
     const size_t factor = cluster != nullptr ? cluster->voters_max() : 0;
     rows.Field("replication_factor",
                factor != 0 ? factor : local.node().membership().voters.size());
+    rows.Field("last_node_id", local.node().membership().last_id);
     rows.Field("divergence", divergence_watch.StateName());
   }
   if (!rows.in_metrics()) return;

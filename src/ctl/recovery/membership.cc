@@ -194,16 +194,23 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
                      bool yes) {
   KIWI_ASSIGN_OR_RETURN(const Value before,
                         ClusterClient(options, &SystemClock()).Status(/*any=*/false));
-  const Value* const member = FindListed(before, "id", args.front());
-  if (member == nullptr)
+  const Result<Address> address = ParseAddress(args.front());
+  const bool by_address = args.size() == 1 && address.ok();
+  const Value* const member = by_address ? FindListed(before, "address", address->ToString())
+                                         : FindListed(before, "id", args.front());
+  if (member == nullptr && !by_address)
     return {StatusCode::kNotFound, NameShard(before) + " has no node " + args.front()};
-  KIWI_RETURN_IF_ERROR(
-      Confirm(fmt::format("This will fence the disk of {} in {}.\nThe node at {} moves its data to "
-                          "quarantine, and copies the leader's data.\n{}",
-                          NameListed(*member), NameShard(before),
-                          args.size() > 1 ? args[1] : (*member)["address"].text,
-                          DescribeMargin(before, *member)),
-              yes));
+  const std::string id = member != nullptr ? (*member)["id"].text
+                                           : std::to_string(before["last_node_id"].number() + 1);
+  const std::string at = by_address || args.size() > 1 ? args.back() : (*member)["address"].text;
+  const std::string effect =
+      "The node at " + at + " moves its data to quarantine, and copies the leader's data.";
+  KIWI_RETURN_IF_ERROR(Confirm(
+      member != nullptr
+          ? fmt::format("This will fence the disk of {} in {}.\n{}\n{}", NameListed(*member),
+                        NameShard(before), effect, DescribeMargin(before, *member))
+          : fmt::format("This will add node {} to {}.\n{}", id, NameShard(before), effect),
+      yes));
 
   ClusterClientOptions known = options;
   // Add the leader's address, because --node may point at the member being replaced, which will
@@ -212,11 +219,19 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
     known.nodes.push_back(*leader);
   ClusterClient cluster(known, &SystemClock());
   cluster.Pin(before);
-  std::vector<std::string> command = {"RAFT.NODE", "REPLACE"};
-  command.insert(command.end(), args.begin(), args.end());
-  KIWI_ASSIGN_OR_RETURN(const Value reply, cluster.SendToLeader(command));
-  if (reply.error) return ErrorOf(reply);
-  return AwaitReplacement(&cluster, args.front(), CountVoters(before), options.timeout_ms);
+  const auto send = [&cluster](const std::vector<std::string>& command) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const Value reply, cluster.SendToLeader(command));
+    return reply.error ? ErrorOf(reply) : Status();
+  };
+  if (member == nullptr) KIWI_RETURN_IF_ERROR(send({"RAFT.NODE", "ADD", id, at}));
+  std::vector<std::string> command = {"RAFT.NODE", "REPLACE", id};
+  if (args.size() > 1) command.push_back(at);
+  const Status replaced = send(command);
+  // If the node is refused, for example because it belongs to another cluster, leave no learner.
+  if (member == nullptr && replaced.code() == StatusCode::kInvalidArgument)
+    (void)send({"RAFT.NODE", "REMOVE", id});
+  KIWI_RETURN_IF_ERROR(replaced);
+  return AwaitReplacement(&cluster, id, CountVoters(before), options.timeout_ms);
 }
 
 Preview PreviewAdd(const Value& status, const std::vector<std::string>& args) {

@@ -21,7 +21,8 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
 
 // Asks for confirmation, sends RAFT.NODE REPLACE with `args`, and waits until the new member has
 // the data. Also waits for the member's promotion to voter, unless the cluster already has enough
-// voters.
+// voters. `args` is an id with an optional Raft address, or only an address. If no member has that
+// address, the node there is first added under the next free id.
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 

@@ -102,12 +102,11 @@ Condition ConditionOf(const NodeView& node) {
             Advice::kRecover};
   }
   if (node.removed) {
-    return {
-        State::kFenced,
-        fmt::format("the cluster has removed this node, or has replaced its disk; unless kiwi-ctl "
-                    "status lists {0}, run kiwi-ctl add {1} {0} at a member",
-                    AddressOf(node.self).ToString(), node.membership.last_id + 1),
-        Advice::kReplace};
+    // Name the node by its address. It knows neither whether it still has an id, nor which is free.
+    return {State::kFenced,
+            "the cluster has removed this node, or has replaced its disk; to rejoin with a new "
+            "copy of the data, run kiwi-ctl replace " +
+                AddressOf(node.self).ToString() + " against the cluster"};
   }
   if (node.disk == Disk::kDamaged) return {State::kNeedsRecovery, node.damage, Advice::kRecover};
   if (node.diverged) {

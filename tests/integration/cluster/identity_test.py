@@ -156,14 +156,18 @@ def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
     wait_whole(cluster)
 
 
-def test_a_removed_node_comes_back_as_it_advises(cluster):
+@pytest.mark.parametrize("step", ["remove", "replace"])
+def test_a_fenced_node_comes_back_as_it_advises(cluster, step):
     leader, gone = cluster.leader(), cluster.followers()[0]
-    succeeded(ctl("remove", "--yes", gone.id, node=leader))
-    wait_state(gone, "fenced", "kiwi-ctl replace ID")
-    new_id, at = re.search(r"run kiwi-ctl add (\d+) (\S+)", gone.status()["write_fault"]).groups()
-    succeeded(ctl("add", new_id, at, node=leader))
-    succeeded(ctl("replace", "--yes", new_id, node=leader))
+    gone.kill()
+    ok(leader.command("RAFT.NODE", step, gone.id))
+    ok(leader.command("RAFT.NODE", "ADD", 4, "127.0.0.1:1"))  # Uses an id that the node takes for free.
+    ok(leader.command("RAFT.NODE", "REMOVE", 4))
+    wait_state(gone.start(wait=False), "fenced", "kiwi-ctl replace")
+    advice = re.search(r"run kiwi-ctl (.*) against", gone.status()["write_fault"])[1]
+    assert "is a voter" in succeeded(ctl("--yes", *advice.split(), node=gone))
     wait_until("it has the data", lambda: gone.ask("GET", "key") == b"kept")
+    assert gone.status()["node_id"] == (5 if step == "remove" else gone.id)
 
 
 def test_replace_refuses_to_lose_data(cluster):
@@ -172,7 +176,8 @@ def test_replace_refuses_to_lose_data(cluster):
     assert "another cluster" in leader.command("RAFT.NODE", "REPLACE", first.id, address(outsider))
     assert f"is node {second.id}" in leader.command("RAFT.NODE", "REPLACE", first.id, address(second))
     assert "only voter" in outsider.command("RAFT.NODE", "REPLACE", 1)
-    assert cluster.voters() == set(cluster.nodes)
+    assert "another cluster" in ctl("replace", "--yes", address(outsider), node=leader).stderr
+    assert cluster.voters() == set(leader.members()) == set(cluster.nodes)
 
 
 def test_a_copy_of_a_member_does_not_displace_it(cluster):
