@@ -198,22 +198,6 @@ LogScan ScanLog(std::string_view file, size_t prefix, FunctionRef<void(std::stri
 
 // --- the MANIFEST ---
 
-namespace {
-
-enum Tag : uint64_t {
-  kComparator = 1,
-  kLogNumber = 2,
-  kNextFileNumber = 3,
-  kLastSequence = 4,
-  kPrevLogNumber = 9,
-  // RocksDB only.
-  kMinLogNumberToKeep = 10,
-  kMaxColumnFamily = 203,
-  kSafeToIgnore = 1 << 13,  // If this bit is set, the field is a length-prefixed string.
-};
-
-}  // namespace
-
 void ManifestSummary::Take(std::string_view record) {
   uint64_t tag = 0;
   uint64_t number = 0;
@@ -221,25 +205,25 @@ void ManifestSummary::Take(std::string_view record) {
   bool more = true;
   while (more && GetVarint(&record, &tag)) {
     switch (tag) {
-      case kComparator:
+      case kTagComparator:
         more = GetLengthPrefixed(&record, &text);
         break;
-      case kLogNumber:
+      case kTagLogNumber:
         more = GetVarint(&record, &log_number);
         break;
-      case kLastSequence:
+      case kTagLastSequence:
         more = GetVarint(&record, &last_sequence);
         break;
-      case kNextFileNumber:
-      case kPrevLogNumber:
-      case kMinLogNumberToKeep:
-      case kMaxColumnFamily:
+      case kTagNextFileNumber:
+      case kTagPrevLogNumber:
+      case kTagMinLogNumberToKeep:
+      case kTagMaxColumnFamily:
         more = GetVarint(&record, &number);
         break;
       // Stop at an unknown field that cannot be skipped. Such fields, for example table lists, come
       // last in an edit, and the summary does not need them.
       default:
-        more = (tag & kSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
+        more = (tag & kTagSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
     }
   }
 }

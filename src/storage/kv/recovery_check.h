@@ -52,6 +52,22 @@ LogScan ScanLog(std::string_view file, size_t prefix, FunctionRef<void(std::stri
 
 // --- the MANIFEST ---
 
+// The number that precedes each field of a MANIFEST record (a version edit).
+enum EditTag : uint16_t {
+  kTagComparator = 1,
+  kTagLogNumber = 2,
+  kTagNextFileNumber = 3,
+  kTagLastSequence = 4,
+  kTagCompactPointer = 5,
+  kTagDeletedTable = 6,
+  kTagNewTable = 7,
+  kTagPrevLogNumber = 9,
+  // RocksDB only.
+  kTagMinLogNumberToKeep = 10,
+  kTagMaxColumnFamily = 203,
+  kTagSafeToIgnore = 1 << 13,  // If this bit is set, the field is a length-prefixed string.
+};
+
 struct ManifestSummary {
   // Write-ahead logs below this number are no longer needed. For LevelDB, the log with this number
   // must exist.

@@ -74,17 +74,6 @@ std::string FindDamagedTable(leveldb::Env* env, const std::string& directory) {
   return {};
 }
 
-enum EditTag : uint8_t {
-  kTagComparator = 1,
-  kTagLogNumber = 2,
-  kTagNextFileNumber = 3,
-  kTagLastSequence = 4,
-  kTagCompactPointer = 5,
-  kTagDeletedTable = 6,
-  kTagNewTable = 7,
-  kTagPrevLogNumber = 9,
-};
-
 // Maps each table file named in the MANIFEST to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
