@@ -9,6 +9,9 @@
 
 #include "base/fields.h"
 #include "cluster/shards/core/slots.h"
+#include "cluster/shards/core/state.h"
+#include "commands/shared_state.h"
+#include "keyspace/records.h"
 
 namespace kiwi::shards {
 namespace {
@@ -71,6 +74,18 @@ TEST(Codec, RefusesInvalidSlots) {
   EXPECT_TRUE(Decode<SlotSet>(Encode(Encode(Ranges{{0, 1}, {3, 4}}))));
   EXPECT_FALSE(Decode<SlotSet>(Encode(Encode(Ranges{{0, 1}, {2, 4}}))));
   EXPECT_FALSE(Decode<SlotMap>(Encode(Encode(std::vector<SlotMap::Run>{{{0, 9}, 1, 1}}))));
+}
+
+// The commands may not include this folder, so they decode the shard's id from the record
+// themselves. Only the first shard starts with a shared version of 1.
+TEST(ShardRecord, CommandsRecognizeTheFirstShard) {
+  for (const ShardId id : {kNoShard, kFirstShard, kFirstShard + 1}) {
+    ShardState state;
+    state.id = id;
+    keyspace::Records records;
+    records.Set(commands::kShardRecord, Encode(state));
+    EXPECT_EQ(commands::SharedVersion(records), id == kFirstShard ? 1u : 0u) << id;
+  }
 }
 
 }  // namespace
