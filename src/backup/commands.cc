@@ -113,6 +113,9 @@ bool ArchivePositionArgs(Context& ctx, uint64_t* generation, uint64_t* index) {
   return false;
 }
 
+// MISMATCH stops the archiver for good, so it is reserved for a different log history. A missing
+// master key is no such case: a node does not start without the keys of its log, and keeps them
+// until a rotation has rewritten it. A fetch that overlaps the rotation succeeds when repeated.
 void ReplyArchiveError(Context& ctx, const Status& error) {
   const char* const code = error.code() == StatusCode::kMismatch ? "MISMATCH " : "TRYAGAIN ";
   ctx.reply.Error(code + std::string(error.message()));
