@@ -20,6 +20,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <cstdint>
 #include <optional>
 #include <span>
 #include <utility>
@@ -67,6 +68,11 @@ Status SegmentReplay::Add(const SegmentRef& segment, std::optional<uint64_t> end
 
 Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frames) {
   const SegmentHeader& header = segment->header;
+  // No log gets this far, and the arithmetic on such an index could wrap around.
+  if (header.last_index > uint64_t{INT64_MAX}) {
+    return frames->Damage(
+        0, fmt::format("the header names the impossible index {}", header.last_index));
+  }
   if (!begun_) {
     state_->Restore(header.last_index, header.last_term);
     begun_ = true;

@@ -169,6 +169,21 @@ TEST_F(SegmentLogTest, FindsAnyFlippedBit) {
 }
 
 // Simulates a write that the disk acknowledged but never made.
+TEST_F(SegmentLogTest, ImpossibleIndexInHeaderIsDamage) {
+  ASSERT_TRUE(Append(Open().get(), MakeSegmentEntry(1, 1, 100)).ok());
+  const auto file = std::make_shared<MemoryBlocks>(Newest());
+  Result<SegmentHeader> header = DecodeSegmentHeader(*storage::ReadFirstBlock(*file));
+  ASSERT_TRUE(header.ok());
+  header->last_index = UINT64_MAX;
+  LogState state(kNoLimit);
+  EntryPlaces places;
+  const Status added =
+      SegmentReplay(&state, &places)
+          .Add(std::make_shared<const Segment>(Segment{"file", file, *header}), {});
+  EXPECT_EQ(added.code(), StatusCode::kCorruption);
+  EXPECT_NE(added.message().find("impossible index"), std::string::npos) << added.ToString();
+}
+
 TEST_F(SegmentLogTest, FindsLostWriteBeforeLaterOnes) {
   {
     const auto log = Open();
