@@ -331,7 +331,7 @@ void Engine::AddKeyspaceStats(metrics::Report& out) {
   memory.Resettable("lazyfreed_objects", keyspace_->background_frees());
 }
 
-// These are Redis's persistence fields. Kiwi reports its Raft log as the AOF, and a checkpoint as
+// Adds Redis's persistence fields. Kiwi reports its Raft log as the AOF, and a checkpoint as
 // a rewrite of it. backup::RdbSaver adds the fields of the RDB file.
 void Engine::AddPersistenceStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoPersistence | metrics::kPageStorage);

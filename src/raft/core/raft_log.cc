@@ -90,7 +90,7 @@ void RaftLog::Restore(const SnapshotMeta& meta) {
   offset_ = meta.index + 1;
   last_term_ = meta.term;
   next_persist_ = offset_;
-  // It is safe to advance persisted_ before the snapshot is durable: batches are written in order,
+  // Advancing persisted_ before the snapshot is durable is safe: batches are written in order,
   // so no later entry can become durable first.
   persisted_ = meta.index;
   for (size_t i = 0; i < batches_.size(); ++i) {

@@ -1022,7 +1022,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
              "reason=\"{}\"",
              link.peer(), link.address(), StreamName(link.stream()), reason.message());
   }
-  // It is safe to call OnUnreachable here: as that callback promises, every message received on the
+  // Calling OnUnreachable is safe here: as that callback promises, every message received on the
   // peer's stream has already been delivered.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
   if (record.peer != nullptr) {

@@ -131,7 +131,7 @@ int RandomNumber(lua_State* L) {
 
 int SeedRandom(lua_State* L) {
   const uint64_t seed = static_cast<uint32_t>(luaL_checkinteger(L, 1));
-  RunOf(L).random_state = (seed << 16) | 0x330E;  // The same formula as srand48.
+  RunOf(L).random_state = (seed << 16) | 0x330E;  // The formula of srand48.
   return 0;
 }
 
