@@ -34,6 +34,7 @@ constexpr std::string_view kAllUserRecords = "user";
 // created. This lets a shard that has missed some versions detect that the user was deleted and
 // created again. Users that predate version 1 have no such record.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
+constexpr std::string_view kConfiguredSettingsRecord = "configured-settings";
 
 struct SharedUser {
   std::string name;
@@ -133,13 +134,29 @@ void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64
   records.Set(kSharedVersionRecord, std::to_string(version));
 }
 
-Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings) {
-  keyspace::KeyspaceOptions wanted = keyspace.options();
-  wanted.settled = true;
+// Returns `options` with the given settings changed. Skips the settings of newer builds.
+keyspace::KeyspaceOptions WithSettings(keyspace::KeyspaceOptions options,
+                                       const std::vector<SharedSetting>& settings) {
   for (const auto& [name, value] : settings) {
     if (const keyspace::Setting* const setting = keyspace::FindSetting(name))
-      wanted.*setting->value = value;
+      options.*setting->value = value;
   }
+  return options;
+}
+
+std::vector<SharedSetting> NonDefaultSettings(const keyspace::KeyspaceOptions& options) {
+  const keyspace::KeyspaceOptions defaults;
+  std::vector<SharedSetting> settings;
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    if (defaults.*setting.value != options.*setting.value)
+      settings.push_back({std::string(setting.name), options.*setting.value});
+  }
+  return settings;
+}
+
+Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings) {
+  keyspace::KeyspaceOptions wanted = WithSettings(keyspace.options(), settings);
+  wanted.settled = true;
   if (keyspace.ChangeSettings(wanted).ok()) return {};
   // Lowering the number of databases fails while one of the dropped databases still has keys. Retry
   // without changing that number, so that the rest of the shared state, such as a new password,
@@ -231,8 +248,14 @@ void ChangeSettings(Context& ctx) {
 }
 
 void FirstConfig(Context& ctx) {
+  if (ctx.args.size() == 2) {
+    if (const auto configured = DecodeSettings(ctx.args[1]))
+      RecordConfiguredSettings(ctx.keyspace.records(), *configured);
+    return ctx.reply.Ok();
+  }
   if (ctx.keyspace.options().settled) return ctx.reply.Ok();
   Shared<ChangeSettings>(ctx);
+  RecordConfiguredSettings(ctx.keyspace.records(), ctx.keyspace.options());
 }
 
 constexpr CommandSpec kSharedStateCommands[] = {
@@ -294,14 +317,33 @@ std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string sta
 }
 
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted) {
-  const keyspace::KeyspaceOptions defaults;
   std::vector<std::string> args = {std::string(kFirstConfigCommand)};
-  for (const keyspace::Setting& setting : keyspace::kSettings) {
-    if (defaults.*setting.value == wanted.*setting.value) continue;
-    args.emplace_back(setting.name);
-    args.push_back(std::to_string(wanted.*setting.value));
-  }
+  for (const auto& [name, value] : NonDefaultSettings(wanted))
+    args.insert(args.end(), {name, std::to_string(value)});
   return args;
+}
+
+std::vector<std::string> MakeRecordConfigCommand(const keyspace::KeyspaceOptions& configured) {
+  return {std::string(kFirstConfigCommand), EncodeSettings(configured)};
+}
+
+std::string EncodeSettings(const keyspace::KeyspaceOptions& options) {
+  return kiwi::Encode(NonDefaultSettings(options));
+}
+
+std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded) {
+  const auto settings = kiwi::Decode<std::vector<SharedSetting>>(encoded);
+  if (!settings) return std::nullopt;
+  return WithSettings({}, *settings);
+}
+
+void RecordConfiguredSettings(Records& records, const keyspace::KeyspaceOptions& options) {
+  records.Set(kConfiguredSettingsRecord, EncodeSettings(options));
+}
+
+std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records) {
+  const Records::Text text = records.Find(kConfiguredSettingsRecord);
+  return text != nullptr ? DecodeSettings(*text) : std::nullopt;
 }
 
 bool IsSharedChange(const std::vector<std::string>& args) {

@@ -8,6 +8,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -47,12 +48,29 @@ std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string sta
 
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Sets a cluster's initial settings. Works like `_config`, but has no effect once any setting has
-// been changed. The first leader of a new cluster proposes this command.
+// Carries the settings of the configuration files, in one of two forms:
+//
+// - `_config-first name value ...` sets and records a cluster's initial settings. It has no effect
+//   once any setting has been changed. The first leader of a new cluster proposes it.
+// - `_config-first <settings>` only calls RecordConfiguredSettings. This is not a command of its
+//   own, because version 0.9 must be able to apply it; that version replies OK and does nothing.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted);
+// Returns the form of kFirstConfigCommand that only records `configured`.
+std::vector<std::string> MakeRecordConfigCommand(const keyspace::KeyspaceOptions& configured);
+
+// Encodes the settings that differ from the defaults. Decoding skips unknown settings, and returns
+// nullopt for malformed input.
+std::string EncodeSettings(const keyspace::KeyspaceOptions& options);
+std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded);
+
+// These write and read the record of the values on which the configuration files last agreed
+// (cluster/membership/cluster_config.h). Data of version 0.9 have no such record, so nodes may
+// differ in it, and no command's result may depend on it.
+void RecordConfiguredSettings(keyspace::Records& records, const keyspace::KeyspaceOptions& options);
+std::optional<keyspace::KeyspaceOptions> RecordedSettings(const keyspace::Records& records);
 
 // Returns true if `args` is a well-formed internal write that carries a client's change to the
 // shared state.

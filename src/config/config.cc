@@ -42,6 +42,7 @@ Config::Config() {
   MutexLock lock(mu_);
   const auto defaults = DefaultValues();
   values_.assign(defaults.begin(), defaults.end());
+  configured_.resize(Options().size());
   places_.resize(Options().size());
   origin_ = kCommandLine;
 }
@@ -90,6 +91,9 @@ Result<std::unique_ptr<Config>> Config::ReadSources(std::string_view text, const
   config->working_directory_ = loader.WorkingDirectory();
   config->origin_ = path.empty() ? kCommandLine : std::string_view(path);
   config->places_ = loader.places();
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (!config->places_[i].empty()) config->configured_[i] = config->values_[i];
+  }
   config->overrides_.assign(overrides.begin(), overrides.end());
   config->variables_.assign(variables.begin(), variables.end());
   config->external_ = loader.from_environment();
@@ -140,6 +144,11 @@ std::string Config::WhereLocked(size_t option, std::string_view with) const {
 std::string Config::Where(std::string_view name) const {
   MutexLock lock(mu_);
   return WhereLocked(IndexOf(name));
+}
+
+std::optional<Value> Config::Configured(std::string_view name) const {
+  MutexLock lock(mu_);
+  return configured_[IndexOf(name)];
 }
 
 Value Config::At(size_t option) const {
@@ -302,10 +311,10 @@ void Config::Subscribe(const Rows& rows, Listener listener) {
   subscriptions_.push_back(std::move(subscription));
 }
 
-// Checks that the server could restart with `text` as its file, given the same environment and
-// command line.
-Status Config::CheckNextStart(std::string_view text) const {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
+// Returns the configuration with which the server would restart if `text` were its file, given the
+// same environment and command line.
+Result<std::unique_ptr<Config>> Config::ReadNextStart(std::string_view text) const {
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> next,
                         ReadSources(text, file_, overrides_, variables_));
   for (const size_t option : external_) {
     // Copy only the values that came from secret files. `next` has already read those from the
@@ -315,7 +324,8 @@ Status Config::CheckNextStart(std::string_view text) const {
     MutexLock lock(next->mu_);
     next->values_[option] = std::move(secret);
   }
-  return next->CheckConflicts();
+  KIWI_RETURN_IF_ERROR(next->CheckConflicts());
+  return next;
 }
 
 Status Config::Rewrite() {
@@ -329,11 +339,15 @@ Status Config::Rewrite() {
   }
   for (const size_t option : external_) values[option] = ValueInFile(text, option);
   KIWI_ASSIGN_OR_RETURN(const std::string rewritten, RewriteText(text, values));
-  if (rewritten == text) return {};
-  if (const Status status = CheckNextStart(rewritten); !status.ok()) {
-    return status.WithContext("the server would not start with the new file");
+  const Result<std::unique_ptr<Config>> next = ReadNextStart(rewritten);
+  if (!next.ok()) return next.status().WithContext("the server would not start with the new file");
+  if (rewritten != text) KIWI_RETURN_IF_ERROR(storage::ReplaceFile(file_, rewritten));
+  for (size_t i = 0; i < Options().size(); ++i) {
+    std::optional<Value> value = (*next)->Configured(Options()[i].full_name);
+    MutexLock lock(mu_);
+    configured_[i] = std::move(value);
   }
-  return storage::ReplaceFile(file_, rewritten);
+  return {};
 }
 
 }  // namespace kiwi::config

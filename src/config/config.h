@@ -78,6 +78,10 @@ class Config {
   int64_t GetNumber(std::string_view name) const { return At(IndexOf(name)).number; }
   std::vector<std::string> GetWords(std::string_view name) const { return At(IndexOf(name)).words; }
 
+  // Returns the value that the file, the environment or the command line gave the option at the
+  // start or, after a Rewrite, would give it at the next start. Returns nullopt if none sets it.
+  std::optional<Value> Configured(std::string_view name) const;
+
   // Registers `listener` to be called once for each Set that includes any of `names`.
   void OnChange(std::initializer_list<std::string_view> names, Listener listener);
   // Registers `apply` to be called with a feature's options struct after each Set that includes any
@@ -156,7 +160,7 @@ class Config {
   // If the secret option has its companion option NAME-file set, loads the secret from that file.
   Status ReadSecretFile(size_t option);
   Status CheckConflicts() const;
-  Status CheckNextStart(std::string_view text) const;
+  Result<std::unique_ptr<Config>> ReadNextStart(std::string_view text) const;
 
   void Subscribe(const Rows& rows, Listener listener);
   Value At(size_t option) const;
@@ -178,6 +182,7 @@ class Config {
 
   mutable Mutex mu_;  // Never held while a listener runs.
   std::vector<Value> values_ KIWI_GUARDED_BY(mu_);
+  std::vector<std::optional<Value>> configured_ KIWI_GUARDED_BY(mu_);  // See Configured.
   // Where each option was last set; see Loader::places.
   std::vector<std::string> places_ KIWI_GUARDED_BY(mu_);
   std::string origin_ KIWI_GUARDED_BY(mu_);  // The file's path, or kCommandLine.

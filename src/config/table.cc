@@ -19,6 +19,8 @@ namespace {
 
 // --- values ---
 
+constexpr std::string_view kEmptyValue = "\"\"";
+
 Status Bad(std::string reason) { return {StatusCode::kInvalidArgument, std::move(reason)}; }
 
 std::vector<std::string_view> ChoicesOf(const OptionSpec& row) {
@@ -36,7 +38,7 @@ std::vector<std::string_view> ChoicesOf(const OptionSpec& row) {
 
 std::string ListChoices(const OptionSpec& row) {
   std::vector<std::string_view> choices = ChoicesOf(row);
-  std::ranges::replace(choices, std::string_view(), std::string_view("\"\""));
+  std::ranges::replace(choices, std::string_view(), kEmptyValue);
   return fmt::to_string(fmt::join(choices, ", "));
 }
 
@@ -318,14 +320,8 @@ std::string DefaultFromField(const OptionSpec& row) {
   Value value;
   row.field.load(row.field.place, &value);
   if (!value.text.empty()) return value.text;
-  if (row.type == OptionType::kBytes && value.number >= 64 * kKiB) {
-    for (const auto& [unit, shift] :
-         {std::pair("gb", 30), std::pair("mb", 20), std::pair("kb", 10)}) {
-      if (value.number % (int64_t{1} << shift) == 0)
-        return fmt::format("{}{}", value.number >> shift, unit);
-    }
-  }
-  return ParseNumber(row, value.number).value().text;
+  const std::string text = FormatNumber(row, value.number);
+  return text == kEmptyValue ? "" : text;
 }
 
 // --- names ---
@@ -603,6 +599,18 @@ Result<Value> ParseSecret(const OptionSpec& row, const std::string& text) {
   if (words.empty()) return Status(StatusCode::kConfig, "holds no secret");
   if (!TakesSeveralWords(row)) words = {text.substr(0, text.find_last_not_of("\r\n") + 1)};
   return ParseValue(row, words, {});
+}
+
+std::string FormatNumber(const OptionSpec& row, int64_t number) {
+  if (row.type == OptionType::kBytes && number >= 64 * kKiB) {
+    for (const auto& [unit, shift] :
+         {std::pair("gb", 30), std::pair("mb", 20), std::pair("kb", 10)}) {
+      if (number % (int64_t{1} << shift) == 0) return fmt::format("{}{}", number >> shift, unit);
+    }
+  }
+  const Result<Value> value = ParseNumber(row, number);
+  if (!value.ok()) return std::to_string(number);
+  return value->text.empty() ? std::string(kEmptyValue) : value->text;
 }
 
 Value LinesValue(std::vector<std::string> lines) {

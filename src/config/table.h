@@ -117,6 +117,8 @@ Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
 // quote `text`.
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
+// Returns a Value::number as an operator would write it, such as 50mb, allkeys-lru or "".
+std::string FormatNumber(const OptionSpec& row, int64_t number);
 // Builds the Value of a kLines option from its lines.
 Value LinesValue(std::vector<std::string> lines);
 // Returns the words of a value, quoted as needed for a configuration file. An empty value yields no

@@ -370,6 +370,8 @@ Status DataDir::Load(const DataDirOptions& options) {
     {
       const keyspace::StripeLock lock(*loaded_.keyspace, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
+      if (begins_empty && keyspace.settled)
+        commands::RecordConfiguredSettings(loaded_.keyspace->records(), keyspace);
       loaded_.checkpointer->Begin(
           {loaded_index_, EncodeCheckpointHost({host.meta, loaded_.entry_time})});
     }

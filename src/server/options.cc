@@ -365,7 +365,7 @@ void BindSettings(Config* config, Server* server) {
   config->Follow(lua::WatchRows, lua::ScriptWatch::SetThresholdMs);
   monitoring::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
                             parts->options.cluster_enabled);
-  parts->cluster_config.Bind(config);
+  parts->cluster_config.Bind();
 }
 
 void AddFeatureOptions(config::TableBuilder* table) {

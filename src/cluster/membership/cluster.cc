@@ -85,6 +85,7 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
                           .addresses = &addresses_,
                           .removal = &removal_,
                           .checksums = &checksums_,
+                          .settings = &settings_,
                           .health = health,
                           .pubsub = pubsub}),
       transport_(options_.transport, &router_),

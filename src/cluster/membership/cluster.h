@@ -16,6 +16,7 @@
 #include "cluster/membership/cluster_options.h"
 #include "cluster/membership/membership_manager.h"
 #include "cluster/membership/peer_router.h"
+#include "cluster/membership/settings_exchange.h"
 #include "raft/core/core.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
@@ -85,6 +86,7 @@ class Cluster {
   const NodeSet& set() const { return set_; }
   MembershipManager& manager() { return manager_; }
   ChecksumExchange& checksums() { return checksums_; }
+  SettingsExchange& settings() { return settings_; }
   const raft::Member& self() const { return options_.self; }
   size_t voters_max() const { return options_.voters_max; }
   bool has_secret() const { return !options_.transport.secrets.empty(); }
@@ -104,6 +106,7 @@ class Cluster {
   PeerRouter router_;
   raft::Transport transport_;
   ChecksumExchange checksums_{&transport_};
+  SettingsExchange settings_{&transport_};
   raft::SnapshotTransfer snapshot_transfer_;
   AddressBook addresses_;
   RemovalDetector removal_;

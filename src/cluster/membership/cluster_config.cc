@@ -1,11 +1,16 @@
 #include "cluster/membership/cluster_config.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
+#include <map>
 #include <optional>
 #include <thread>
+#include <tuple>
+#include <utility>
 
-#include "base/function_ref.h"
+#include "base/fields.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
 #include "keyspace/slot_states.h"
@@ -47,15 +52,15 @@ bool IsOnlyMember(request::Engine& engine) {
          status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
 
-// Atomically changes the settings for which `named` returns true, through the log. Blocks until the
-// change is applied.
-Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
-                      FunctionRef<bool(const Setting&)> named) {
+// Atomically changes the settings that the CONFIG SET in progress names, through the log. Blocks
+// until the change is applied.
+Status ChangeSettings(request::Engine& engine, const config::Config& changed) {
   // Write the values to the log even if they look unchanged: this node's copy may be out of date,
   // or other shards may lack them.
+  const KeyspaceOptions wanted = changed.Read(keyspace::SettingRows);
   std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
-    if (!named(setting)) continue;
+    if (!changed.IsBeingSet(setting.name)) continue;
     args.insert(args.end(), {std::string(setting.name), std::to_string(wanted.*setting.value)});
   }
   return request::ExecuteInternalChange(engine.node(), args);
@@ -66,7 +71,61 @@ Status CheckOutsideTransaction() {
   return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
 }
 
+// The settings in one node's configuration. The two differ after a CONFIG REWRITE.
+struct NodeSettings {
+  KeyspaceOptions at_start;
+  KeyspaceOptions now;
+};
+
+// NodeSettings as a kSettingsKind message. The fields come from commands::EncodeSettings.
+struct SettingsAnnouncement {
+  std::string at_start;
+  std::string now;
+
+  static auto Fields(auto& a) { return std::tie(a.at_start, a.now); }
+};
+
+std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
+  const auto announcement = Decode<SettingsAnnouncement>(encoded);
+  if (!announcement) return std::nullopt;
+  const auto at_start = commands::DecodeSettings(announcement->at_start);
+  const auto now = commands::DecodeSettings(announcement->now);
+  if (!at_start || !now) return std::nullopt;
+  return NodeSettings{*at_start, *now};
+}
+
 }  // namespace
+
+struct ClusterConfig::SettingsView {
+  KeyspaceOptions configured;  // on this node
+  KeyspaceOptions in_force;
+  // The values on which the voters last agreed. Absent in data of version 0.9.
+  std::optional<KeyspaceOptions> agreed;
+  bool decides = false;  // False on every shard but the first.
+  // Has nullopt for a voter that is not connected, or that runs version 0.9.
+  std::map<raft::NodeId, std::optional<NodeSettings>> voters;
+
+  // Returns the voters that are not known to have this node's value of the setting.
+  std::vector<raft::NodeId> Disagreeing(const Setting& setting) const {
+    std::vector<raft::NodeId> ids;
+    for (const auto& [id, settings] : voters) {
+      if (!settings || settings->now.*setting.value != configured.*setting.value) ids.push_back(id);
+    }
+    return ids;
+  }
+  bool AllStartedWithIt(const Setting& setting) const {
+    return std::ranges::all_of(voters, [&](const auto& voter) {
+      return voter.second && voter.second->at_start.*setting.value == configured.*setting.value;
+    });
+  }
+};
+
+// Two internal writes. `record` must follow only once `write` has succeeded. If the leader fails
+// between them, the next leader finds the values in force, and only records them.
+struct ClusterConfig::SettingsChange {
+  std::vector<std::string> write;  // Empty if no value in force changes.
+  std::vector<std::string> record;
+};
 
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args) {
   if (!command.Is(commands::Special::kConfigSet) || args.size() % 2 != 0) return {};
@@ -84,20 +143,28 @@ std::vector<std::string> SettingsWriteOf(const commands::Command& command, comma
   return write;
 }
 
-void ClusterConfig::Bind(config::Config* config) {
+ClusterConfig::ClusterConfig(request::Engine* engine, SettingsExchange* exchange,
+                             config::Config* config, acl::AclUsers* users,
+                             acl::ConfiguredUsers* configured_users)
+    : engine_(*engine),
+      exchange_(exchange),
+      config_(*config),
+      users_(*users),
+      configured_users_(*configured_users),
+      started_with_(ReadConfiguredSettings()) {}
+
+void ClusterConfig::Bind() {
   const auto in_force = [this] {
     config::Config::InForce::result_type values;
     for (const Setting& setting : keyspace::kSettings)
       values.emplace_back(setting.name, engine_.keyspace().Get(setting.value));
     return values;
   };
-  config->BindReplicated(in_force, [this](const config::Config& changed) -> Status {
+  config_.BindReplicated(in_force, [this](const config::Config& changed) -> Status {
     KIWI_RETURN_IF_ERROR(CheckOutsideTransaction());
-    return ChangeSettings(
-        engine_, changed.Read(keyspace::SettingRows),
-        [&changed](const Setting& setting) { return changed.IsBeingSet(setting.name); });
+    return ChangeSettings(engine_, changed);
   });
-  config->BindPassword(
+  config_.BindPassword(
       [this](const std::string& password) { return configured_users_.IsPasswordInForce(password); },
       [this](const config::Config&) -> Status {
         KIWI_RETURN_IF_ERROR(CheckOutsideTransaction());
@@ -106,11 +173,11 @@ void ClusterConfig::Bind(config::Config* config) {
         users_.ReleaseDefault();
         return {};
       });
-  config->SetUsersInForce([this] { return configured_users_.Lines(); });
+  config_.SetUsersInForce([this] { return configured_users_.Lines(); });
 }
 
 Status ClusterConfig::Prepare() {
-  engine_.SetFirstCommands({commands::MakeFirstConfigCommand(settings_), FirstUsersCommand()});
+  engine_.SetFirstCommands({commands::MakeFirstConfigCommand(started_with_), FirstUsersCommand()});
   return PresumeNewestUsers();
 }
 
@@ -155,23 +222,9 @@ void ClusterConfig::ApplyIfAlone() {
     return;
   }
   step_ = Step::kDone;
+  users_compared_ = true;
   ApplySettings();
   ApplyUsers();
-}
-
-void ClusterConfig::ApplySettings() {
-  // Each setting gets its own write, so that a refused one does not block the others.
-  for (const Setting& setting : keyspace::kSettings) {
-    if (engine_.keyspace().Get(setting.value) == settings_.*setting.value) continue;
-    const auto is_it = [&setting](const Setting& other) { return other.name == setting.name; };
-    if (const Status changed = ChangeSettings(engine_, settings_, is_it); !changed.ok()) {
-      KIWI_LOG(kWarn,
-               "cannot apply a setting of the configuration, keeping the previous value name={} "
-               "configured={} in_force={} error=\"{}\"",
-               setting.name, settings_.*setting.value, engine_.keyspace().Get(setting.value),
-               changed.message());
-    }
-  }
 }
 
 void ClusterConfig::ApplyUsers() {
@@ -193,39 +246,32 @@ void ClusterConfig::ApplyUsers() {
 
 void ClusterConfig::Maintain() {
   configured_users_.ReleaseIfReplicated();
+  if (exchange_ != nullptr) {
+    exchange_->Announce(
+        Encode(SettingsAnnouncement{commands::EncodeSettings(started_with_),
+                                    commands::EncodeSettings(ReadConfiguredSettings())}));
+  }
+  if (step_ == Step::kCompare && !users_compared_) CompareUsers();
+  if (users_compared_) MaintainSettings();
   if (step_ == Step::kAsk && engine_.node().leader() != raft::kNoNode) {
     step_ = Step::kWait;
     engine_.node().AwaitRead(this);
-  } else if (step_ == Step::kCompare) {
-    Compare();
   }
 }
 
-void ClusterConfig::Compare() {
+void ClusterConfig::CompareUsers() {
   {
     const keyspace::StripeLock lock(engine_.keyspace(), keyspace::StripeSet::Of(0),
                                     keyspace::LockMode::kShared, MayBlock::kNo);
     if (!lock.held()) return;  // The next call tries again.
     if (acl::UsersAreSettled(engine_.keyspace().records())) {
-      ReportSettings();
       ReportUsers();
-      step_ = Step::kDone;
+      users_compared_ = true;
       return;
     }
   }
   if (engine_.node().is_leader()) return ProposeFirstUsers();
   step_ = Step::kAsk;  // Check again later: the leader will propose its configured ACL users.
-}
-
-void ClusterConfig::ReportSettings() {
-  for (const Setting& setting : keyspace::kSettings) {
-    const int64_t in_force = engine_.keyspace().Get(setting.value);
-    if (in_force == settings_.*setting.value) continue;
-    KIWI_LOG(kWarn,
-             "a setting in this node's configuration has no effect, because the cluster uses "
-             "another value; CONFIG SET changes it on all nodes name={} configured={} in_force={}",
-             setting.name, settings_.*setting.value, in_force);
-  }
 }
 
 void ClusterConfig::ReportUsers() {
@@ -252,6 +298,169 @@ void ClusterConfig::ProposeFirstUsers() {
         step_ = Step::kAsk;
       });
   engine_.node().Kick(request::ThreadMayBlock());
+}
+
+std::string ClusterConfig::DescribePendingUsers() const {
+  const std::vector<std::string> names = configured_users_.Unapplied();
+  if (names.empty()) return {};
+  return fmt::format(
+      "the passwords or rules in force differ from this node's configuration for the ACL user{} {}",
+      names.size() == 1 ? "" : "s", fmt::join(names, ", "));
+}
+
+// --- settings ---
+
+KeyspaceOptions ClusterConfig::ReadConfiguredSettings() const {
+  KeyspaceOptions options;
+  for (const Setting& setting : keyspace::kSettings) {
+    if (const auto value = config_.Configured(setting.name)) options.*setting.value = value->number;
+  }
+  return options;
+}
+
+std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock may_block) const {
+  SettingsView view;
+  {
+    const keyspace::StripeLock lock(engine_.keyspace(), keyspace::StripeSet::Of(0),
+                                    keyspace::LockMode::kShared, may_block);
+    if (!lock.held()) return std::nullopt;
+    view.in_force = engine_.keyspace().options();
+    view.agreed = commands::RecordedSettings(engine_.keyspace().records());
+  }
+  view.configured = ReadConfiguredSettings();
+  const raft::Membership membership = engine_.node().membership();
+  view.decides = membership.shard == 1;
+  std::map<raft::NodeId, std::string> received;
+  if (exchange_ != nullptr) received = exchange_->received();
+  for (const raft::NodeId id : membership.voters) {
+    view.voters[id] = id == engine_.node().id() ? NodeSettings{started_with_, view.configured}
+                                                : DecodeAnnouncement(received[id]);
+  }
+  return view;
+}
+
+std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
+    const SettingsView& view) const {
+  if (!view.decides) return std::nullopt;
+  // Without a record, a value in force may stem from a CONFIG SET, so no configured value is new.
+  if (!view.agreed)
+    return SettingsChange{.write = {},
+                          .record = commands::MakeRecordConfigCommand(view.configured)};
+
+  KeyspaceOptions agreed = *view.agreed;
+  bool any = false;
+  std::vector<std::string> write;
+  const auto consider = [&](const Setting& setting) {
+    const int64_t value = view.configured.*setting.value;
+    if (value == agreed.*setting.value || !view.Disagreeing(setting).empty()) return;
+    // A value that CONFIG REWRITE has saved is only recorded. It was in force already, and writing
+    // it again could undo a later CONFIG SET.
+    if (value != view.in_force.*setting.value && view.AllStartedWithIt(setting)) {
+      if (refused_) return;
+      write.insert(write.end(), {std::string(setting.name), std::to_string(value)});
+    }
+    agreed.*setting.value = value;
+    any = true;
+  };
+  // Settings change together, because a new eviction policy must not meet the old maxmemory. Only
+  // `databases` can be refused, so it changes last and on its own.
+  for (const Setting& setting : keyspace::kSettings) {
+    if (setting.value != &KeyspaceOptions::databases) consider(setting);
+  }
+  if (!any) consider(*keyspace::FindSetting("databases"));
+  if (!any) return std::nullopt;
+  if (!write.empty()) write.emplace(write.begin(), commands::kConfigCommand);
+  return SettingsChange{.write = std::move(write),
+                        .record = commands::MakeRecordConfigCommand(agreed)};
+}
+
+void ClusterConfig::ApplySettings() {
+  for (;;) {
+    std::optional<SettingsView> view = ViewSettings(MayBlock::kYes);
+    if (!view) return;
+    // Version 0.9 applied a single node's settings at every start, so do that one last time.
+    if (!view->agreed) view->agreed = view->in_force;
+    const std::optional<SettingsChange> change = PlanChange(*view);
+    if (!change) return;
+    const auto execute = [this](const std::vector<std::string>& args) {
+      return request::ExecuteInternalWrite(engine_.node(), 0, args).status();
+    };
+    if (!change->write.empty() && !NoteWriteResult(execute(change->write))) return;
+    if (!execute(change->record).ok()) return;
+  }
+}
+
+void ClusterConfig::MaintainSettings() {
+  const Step step = step_;  // Read first, so that the view is newer than the barrier.
+  const std::optional<SettingsView> view = ViewSettings(MayBlock::kNo);
+  if (!view) return;
+  {
+    std::string description = Describe(*view);
+    MutexLock lock(mu_);
+    pending_settings_ = std::move(description);
+  }
+  if (step != Step::kCompare && step != Step::kDone) return;
+  const bool may_write = engine_.node().is_leader() && !engine_.node().storage_failed();
+  std::optional<SettingsChange> change = may_write ? PlanChange(*view) : std::nullopt;
+  if (change && step == Step::kCompare) return ProposeChange(*std::move(change));
+  // A new leader may not have applied its predecessor's last change, so pass a barrier first.
+  step_ = change ? Step::kAsk : Step::kDone;
+}
+
+void ClusterConfig::ProposeChange(SettingsChange change) {
+  step_ = Step::kWait;
+  const auto propose = [this](const std::vector<std::string>& args,
+                              request::InternalWrite::Done done) {
+    request::InternalWrite::Propose(engine_.node(), scheduler::Priority::kHigh, 0, args,
+                                    std::move(done));
+    engine_.node().WakeLog();
+  };
+  const auto record = [this, propose, args = std::move(change.record)] {
+    propose(args, [this](const request::WriteResult&) { step_ = Step::kDone; });
+  };
+  if (change.write.empty()) return record();
+  propose(change.write, [this, record](const request::WriteResult& result) {
+    if (NoteWriteResult(result.status())) return record();
+    step_ = Step::kDone;
+  });
+}
+
+bool ClusterConfig::NoteWriteResult(const Status& status) {
+  if (status.ok()) {
+    KIWI_LOG(kInfo, "applied the settings that have changed in the configuration of all voters");
+  } else if (status.code() == StatusCode::kInvalidArgument) {
+    refused_ = true;
+    KIWI_LOG(kWarn,
+             "cannot apply a setting of the configuration, keeping the previous value error=\"{}\"",
+             status.message());
+  }
+  return status.ok();
+}
+
+std::string ClusterConfig::Describe(const SettingsView& view) const {
+  std::vector<std::string> clauses;
+  for (const Setting& setting : keyspace::kSettings) {
+    const int64_t value = view.configured.*setting.value;
+    if (value == view.in_force.*setting.value) continue;
+    const bool is_new = view.decides && view.agreed && value != (*view.agreed).*setting.value;
+    if (!is_new && !config_.Configured(setting.name)) continue;
+    std::string clause =
+        fmt::format("{} is {} in this node's configuration, but {} is in force", setting.name,
+                    config::FormatNumber(setting.row, value),
+                    config::FormatNumber(setting.row, view.in_force.*setting.value));
+    if (const std::vector<raft::NodeId> ids = view.Disagreeing(setting); is_new && !ids.empty()) {
+      clause +=
+          fmt::format(" until {} {} {} with the same value", ids.size() == 1 ? "node" : "nodes",
+                      fmt::join(ids, ", "), ids.size() == 1 ? "runs" : "run");
+    }
+    clauses.push_back(std::move(clause));
+  }
+  return fmt::to_string(fmt::join(clauses, "; "));
+}
+
+std::string ClusterConfig::DescribePendingSettings() const {
+  MutexLock lock(mu_);
+  return pending_settings_;
 }
 
 }  // namespace kiwi::membership

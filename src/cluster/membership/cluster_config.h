@@ -1,11 +1,15 @@
 // Writes the replicated part of this node's configuration to the log: the settings
 // (keyspace/settings.h) and the ACL users.
 //
-// A node without peers applies its configuration at every start. A new cluster takes the
-// configuration of its first leader. From then on, only commands change the cluster's settings and
-// users, and a node with a different configuration merely logs a warning. If members applied their
-// configuration files instead, starting one with an old file would revive revoked users. In a
-// sharded cluster, even a shard's only node counts as having peers.
+// A new cluster takes the configuration of its first leader. From then on:
+//
+// - A setting takes effect once all voters have started with the same new value. A value is new if
+//   it differs from the one on which the voters last agreed, which the keyspace records. So a
+//   restart with an unchanged file does not undo a CONFIG SET. The rule also holds for a single
+//   node. In a sharded cluster, the voters of the first shard decide (docs/decisions/077).
+// - Only commands change the users. If members applied the users in their files, starting one with
+//   an old file would revive revoked users. A node without peers does apply its users at every
+//   start. In a sharded cluster, even a shard's only node counts as having peers.
 //
 // If a cluster starts empty with several nodes, the first leader puts the settings and users into
 // its first entry, so that no request runs under the defaults. Any other new cluster has settings
@@ -17,10 +21,13 @@
 #pragma once
 
 #include <atomic>
+#include <optional>
 #include <string>
 #include <vector>
 
+#include "base/mutex.h"
 #include "base/status.h"
+#include "cluster/membership/settings_exchange.h"
 #include "commands/acl/file.h"
 #include "commands/core/command.h"
 #include "config/config.h"
@@ -33,21 +40,16 @@ class Engine;
 
 namespace kiwi::membership {
 
-// One thread at a time may call the methods.
+// One thread at a time may call the methods, but any thread may call the Describe methods.
 class ClusterConfig final : private raft::ReadWaiter {
  public:
-  // The pointers must outlive the object. `settings` holds the values from this node's
-  // configuration.
-  ClusterConfig(request::Engine* engine, acl::AclUsers* users,
-                acl::ConfiguredUsers* configured_users, const keyspace::KeyspaceOptions& settings)
-      : engine_(*engine),
-        users_(*users),
-        configured_users_(*configured_users),
-        settings_(settings) {}
+  // The pointers must outlive the object. `exchange` is null if the node has no raft.port.
+  ClusterConfig(request::Engine* engine, SettingsExchange* exchange, config::Config* config,
+                acl::AclUsers* users, acl::ConfiguredUsers* configured_users);
 
   // Connects the CONFIG command to the replicated settings and ACL users, so that it shows the
   // cluster's values and changes them through the log.
-  void Bind(config::Config* config);
+  void Bind();
   // Gives the engine the commands with which a new cluster's log begins, and chooses the ACL users
   // against which clients authenticate until the node has caught up. Call this before the node
   // starts.
@@ -59,8 +61,19 @@ class ClusterConfig final : private raft::ReadWaiter {
   // times a second. Never blocks.
   void Maintain();
 
+  // Returns a sentence, without a period, that names each setting whose value in this node's
+  // configuration is not in force, and the voters that a new value still waits for. Returns an
+  // empty string if there is none, or if the node has not yet caught up. A setting that the
+  // configuration has never mentioned does not count. The text is as old as the last Maintain.
+  std::string DescribePendingSettings() const KIWI_EXCLUDES(mu_);
+  // Returns a sentence, without a period, that names the ACL users whose definition or password in
+  // this node's configuration is not in force, or an empty string. Never quotes a password.
+  std::string DescribePendingUsers() const;
+
  private:
   enum class Step : uint8_t { kAsk, kWait, kCompare, kDone };
+  struct SettingsView;
+  struct SettingsChange;
 
   // Any thread may call ReadReady and ReadRefused.
   void ReadReady(raft::ReadProof /*proof*/) override {
@@ -74,20 +87,38 @@ class ClusterConfig final : private raft::ReadWaiter {
   // newest ones in the log or, if there are none, the configured ones. A node under repair keeps
   // its previous users.
   Status PresumeNewestUsers();
-  void ApplySettings();
   void ApplyUsers();
-  void Compare();
-  void ReportSettings();
+  void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe
   // lock.
   void ReportUsers();
   void ProposeFirstUsers();
 
+  // Returns the settings with which this node would start now.
+  keyspace::KeyspaceOptions ReadConfiguredSettings() const;
+  // Returns nullopt if that would block, and `may_block` forbids it.
+  std::optional<SettingsView> ViewSettings(MayBlock may_block) const;
+  // Returns nullopt if the voters agree on no new value.
+  std::optional<SettingsChange> PlanChange(const SettingsView& view) const;
+  void ApplySettings();
+  void MaintainSettings() KIWI_EXCLUDES(mu_);
+  void ProposeChange(SettingsChange change);
+  // Handles the result of SettingsChange::write, and returns true if it has succeeded.
+  bool NoteWriteResult(const Status& status);
+  std::string Describe(const SettingsView& view) const;
+
   request::Engine& engine_;
+  SettingsExchange* const exchange_;
+  config::Config& config_;
   acl::AclUsers& users_;
   acl::ConfiguredUsers& configured_users_;
-  const keyspace::KeyspaceOptions settings_;
+  const keyspace::KeyspaceOptions started_with_;
   std::atomic<Step> step_{Step::kAsk};
+  bool users_compared_ = false;  // Also implies that the node has caught up once.
+  // Set once the keyspace has refused a new value. The node tries again after its next start.
+  std::atomic<bool> refused_{false};
+  mutable Mutex mu_;
+  std::string pending_settings_ KIWI_GUARDED_BY(mu_);
 };
 
 // Translates a valid CONFIG SET that names only replicated settings into an internal write command,

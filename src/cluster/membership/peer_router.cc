@@ -109,6 +109,8 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
       return parts_.pubsub->OnMessage(from, kind, payload);
     case kChecksumKind:
       return parts_.checksums->OnMessage(from, payload);
+    case kSettingsKind:
+      return parts_.settings->OnMessage(from, std::move(payload));
     case kPoisonKind:
       return parts_.node->poison().OnReport(from, payload);
     case kSyncedKind:
@@ -147,6 +149,7 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.node->proposer().Unblock();
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
+  parts_.settings->OnPeerUp(peer);
   // If the peer has been removed, tell it so. It may have been down at the time, and missed the
   // leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
@@ -160,6 +163,7 @@ void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
     parts_.pubsub->OnPeerDown(peer);
   } else {
     parts_.addresses->OnPeerDisconnected(peer);
+    parts_.settings->OnPeerSilent(peer);
     parts_.pubsub->OnPeerSilent(peer);
   }
   parts_.snapshots->OnServiceDown(peer, end);

@@ -11,6 +11,7 @@
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/checksums.h"
 #include "cluster/membership/cluster_options.h"
+#include "cluster/membership/settings_exchange.h"
 #include "raft/node/peers.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
@@ -46,6 +47,8 @@ inline constexpr raft::ServiceKind kSyncedKind = 11;
 inline constexpr raft::ServiceKind kChecksumKind = 14;
 // A member sends a raft::PoisonReport.
 inline constexpr raft::ServiceKind kPoisonKind = 15;
+// A member sends the settings in its configuration (settings_exchange.h).
+inline constexpr raft::ServiceKind kSettingsKind = 16;
 
 class HealthCheck;
 
@@ -65,6 +68,7 @@ class PeerRouter final : public raft::Peers,
     AddressBook* addresses;
     RemovalDetector* removal;
     ChecksumExchange* checksums;
+    SettingsExchange* settings;
     HealthCheck* health;
     pubsub::Pubsub* pubsub;
   };

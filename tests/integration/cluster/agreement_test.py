@@ -4,6 +4,7 @@ import pytest
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.contexts import in_multi
 from testing.resp import encode, error_of, ok
+from testing.server import ConfiguredServer
 from testing.wait import wait_until
 
 
@@ -20,24 +21,74 @@ def test_all_nodes_allow_a_script_the_commands_that_its_own_node_allows(cluster)
     assert [server.command("GET", "a") for server in cluster.servers] == [b"2"] * 3
 
 
-def test_a_standalone_node_applies_its_options_at_each_start(start_node):
-    node = start_node({"databases": 20, "hash-max-listpack-entries": 7})
-    assert setting(node, "databases") == "20"
-    assert node.command("CONFIG", "SET", "databases", 30) == "OK"
+def await_setting(servers, name, value):
+    wait_until(f"{name} is {value}", lambda: {setting(server, name) for server in servers} == {value})
+
+
+def restart(server, changes):
+    """Restarts the server with these options changed. None removes an option."""
+    server.stop()
+    server.args = {name: value for name, value in (server.args | changes).items() if value is not None}
+    server.start()
+
+
+def test_a_standalone_node_applies_the_options_that_have_changed(start_node):
+    node = start_node({"databases": 20, "hash-max-listpack-entries": 7, "maxmemory": "1gb"})
+    ok(node.command("CONFIG", "SET", "databases", 30, "maxmemory", 10**8))
     assert node.command("SET", "a", "b", db=29) == "OK"
     node.kill()
-    node.args["hash-max-listpack-entries"] = 8
+    node.args |= {"databases": 21, "hash-max-listpack-entries": 8}
     node.start()
+    assert setting(node, "maxmemory") == str(10**8), "an unchanged option does not undo CONFIG SET"
     # The number of databases stays if they hold keys, even keys that are only in the log. The rest follows the file.
     assert (setting(node, "databases"), setting(node, "hash-max-listpack-entries")) == ("30", "8")
     assert node.command("GET", "a", db=29) == b"b"
     assert "database 29 holds 1 keys" in node.log.read_text()
     assert node.command("SAVE") == "OK"
     assert node.command("DEL", "a", db=29) == 1
-    node.stop()
-    node.start()
-    assert setting(node, "databases") == "20"
-    assert "out of range" in error_of(node.command("SELECT", 20))
+    restart(node, {"maxmemory": None})
+    assert (setting(node, "databases"), setting(node, "maxmemory")) == ("21", "0")
+    assert "out of range" in error_of(node.command("SELECT", 21))
+
+
+def test_a_setting_takes_effect_once_all_voters_have_started_with_it(start_cluster):
+    cluster = start_cluster({"maxmemory": "1gb", "maxmemory-samples": 7})
+    servers, policy = cluster.servers, "maxmemory-policy"
+    ok(cluster.wait_serving().command("CONFIG", "SET", "maxmemory", 10**8))
+    # The last node changes only maxmemory-samples, which shows when the leader has considered all three.
+    for server in servers:
+        restart(server, {"maxmemory-samples": None} | ({} if server is servers[-1] else {policy: "allkeys-lru"}))
+    await_setting(servers, "maxmemory-samples", "5")
+    assert setting(servers[0], policy) == "noeviction"
+    restart(servers[-1], {policy: "allkeys-lru"})
+    await_setting(servers, policy, "allkeys-lru")
+    assert setting(servers[0], "maxmemory") == str(10**8), "an unchanged option does not undo CONFIG SET"
+
+    ok(cluster.wait_serving().command("CONFIG", "SET", policy, "allkeys-lfu"))
+    for server in servers:
+        restart(server, {"maxmemory-samples": 7})
+    await_setting(servers, "maxmemory-samples", "7")
+    assert setting(servers[0], policy) == "allkeys-lfu", "a value takes effect only once"
+
+
+def test_a_setting_takes_effect_after_all_nodes_were_killed(cluster):
+    """Without a checkpoint, the new leader logs its settings as if the cluster were new."""
+    for server in cluster.servers:
+        server.kill()
+        server.args["maxmemory-policy"] = "allkeys-lru"
+    cluster.start()
+    await_setting(cluster.servers, "maxmemory-policy", "allkeys-lru")
+
+
+def test_a_rewritten_file_does_not_undo_a_later_config_set():
+    with ConfiguredServer("maxmemory 1gb\n") as node:
+        ok(node.command("CONFIG", "SET", "maxmemory", 10**8))
+        before = node.status()["applied_index"]
+        rewrite, later = node.client().pipeline([("CONFIG", "REWRITE"), ("CONFIG", "SET", "maxmemory", 10**9)])
+        assert rewrite == later == "OK"
+        wait_until("the saved value is recorded", lambda: node.status()["applied_index"] >= before + 2)
+        restart(node, {})
+        assert setting(node, "maxmemory") == str(10**9)
 
 
 def test_the_first_write_of_a_new_cluster_finds_its_settings_and_users(tmp_path):
@@ -58,9 +109,6 @@ def test_nodes_with_different_files_agree():
     servers = cluster.servers
     wait_until("all have the settings of the first leader's file", lambda: len(
         {setting(s, name) for s in servers for name in ("databases", "hash-max-listpack-value")}) == 1)
-    wait_until("who differs says so",
-               lambda: sum("a setting in this node's configuration has no effect" in s.log.read_text()
-                           for s in servers) == 2)
     for number, server in enumerate(servers):
         assert server.command("CONFIG", "SET", "databases", 21 + number) == "OK"
         wait_until("a change holds everywhere",

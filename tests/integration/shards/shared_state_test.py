@@ -200,3 +200,13 @@ def test_changes_through_followers_and_failovers(start_shards):
             logged_in(server, f"user{number}", "secret").close()
         ok(cluster.followers()[0].command("CONFIG", "SET", "maxmemory", 10**9 + number))
         assert_all_equal(shards.servers)
+
+
+def test_a_setting_in_the_files_of_the_first_shard_holds_everywhere(start_shards):
+    shards = start_shards(shards=2, balanced=False)
+    first = shards.leader(0)
+    first.stop()
+    first.args["maxmemory-policy"] = "allkeys-lru"
+    first.start()
+    wait_until("all shards have the policy", lambda: all(
+        server.command("CONFIG", "GET", "maxmemory-policy")[1] == b"allkeys-lru" for server in shards.servers))
