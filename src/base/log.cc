@@ -105,11 +105,18 @@ Result<LogLevels> ParseLogLevels(std::string_view general, std::span<const std::
         std::find(kLogModules.begin(), kLogModules.end(), word.substr(0, equals));
     const std::optional<LogLevel> level =
         LogLevelOf(word.substr(std::min(equals + 1, word.size())));
-    if (module == kLogModules.end() || !level) {
-      return Status(StatusCode::kInvalidArgument,
-                    fmt::format("{} must have the form module=level; modules: {}; levels: trace, "
-                                "debug, notice, warning, error",
-                                word, fmt::join(kLogModules, ", ")));
+    const auto refuse = [](std::string why) {
+      return Status(StatusCode::kInvalidArgument, std::move(why));
+    };
+    if (equals == 0 || equals + 1 >= word.size())
+      return refuse(fmt::format("{} must have the form module=level", word));
+    if (module == kLogModules.end()) {
+      return refuse(fmt::format("{} names an unknown module; use one of {}", word,
+                                fmt::join(kLogModules, ", ")));
+    }
+    if (!level) {
+      return refuse(fmt::format(
+          "{} names an unknown level; use one of trace, debug, notice, warning, error", word));
     }
     levels[static_cast<size_t>(module - kLogModules.begin())] = *level;
   }

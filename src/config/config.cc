@@ -21,6 +21,12 @@ std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, cons
                   .reason = std::string(status.message())};
 }
 
+Result<std::string> ReadMainFile(const std::string& path) {
+  if (path.empty()) return std::string();
+  KIWI_RETURN_IF_ERROR(CheckRereadable(path));
+  return ReadConfigFile(path);
+}
+
 // Returns the option's value according to the configuration file `text`.
 Value ValueInFile(std::string_view text, size_t option) {
   Loader loader;
@@ -49,41 +55,51 @@ Config::Config() {
 
 Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
                                              std::span<const Override> overrides) {
-  std::string text;
-  if (!file.empty()) {
-    KIWI_RETURN_IF_ERROR(CheckRereadable(file));
-    KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file));
-  }
+  ErrorList errors;
+  std::unique_ptr<Config> config = LoadDespiteErrors(file, overrides, &errors);
+  KIWI_RETURN_IF_ERROR(errors.status());
+  return config;
+}
+
+std::unique_ptr<Config> Config::LoadDespiteErrors(const std::string& file,
+                                                  std::span<const Override> overrides,
+                                                  ErrorList* errors) {
+  const Result<std::string> text = ReadMainFile(file);
+  errors->Add(text.status());
+  if (!text.ok()) return nullptr;
   const Environment environment = ReadEnvironment();
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config,
-                        ReadSources(text, file, overrides, environment.variables));
+  std::unique_ptr<Config> config =
+      ReadSources(*text, file, overrides, environment.variables, errors);
   std::ranges::copy(environment.warnings, std::back_inserter(config->warnings_));
   for (size_t option = 0; option < Options().size(); ++option) {
-    if (HasFileOption(Options()[option])) KIWI_RETURN_IF_ERROR(config->ReadSecretFile(option));
+    if (HasFileOption(Options()[option])) errors->Add(config->ReadSecretFile(option));
   }
   for (const OptionSpec& row : Options()) {
     if (!row.Has(kReread)) continue;
-    KIWI_RETURN_IF_ERROR(
+    errors->Add(
         CheckRereadable(config->GetText(row.full_name)).WithContext(config->Where(row.full_name)));
   }
-  KIWI_RETURN_IF_ERROR(config->CheckConflicts());
+  config->AddConflicts(errors);
   return config;
 }
 
 Result<std::unique_ptr<Config>> Config::Parse(std::string_view text, const std::string& path,
                                               std::span<const Override> overrides) {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, ReadSources(text, path, overrides, {}));
-  KIWI_RETURN_IF_ERROR(config->CheckConflicts());
+  ErrorList errors;
+  std::unique_ptr<Config> config = ReadSources(text, path, overrides, {}, &errors);
+  config->AddConflicts(&errors);
+  KIWI_RETURN_IF_ERROR(errors.status());
   return config;
 }
 
-Result<std::unique_ptr<Config>> Config::ReadSources(std::string_view text, const std::string& path,
-                                                    std::span<const Override> overrides,
-                                                    std::span<const Variable> variables) {
+std::unique_ptr<Config> Config::ReadSources(std::string_view text, const std::string& path,
+                                            std::span<const Override> overrides,
+                                            std::span<const Variable> variables,
+                                            ErrorList* errors) {
   Loader loader;
-  KIWI_RETURN_IF_ERROR(loader.ReadText(text, path));
-  KIWI_RETURN_IF_ERROR(loader.ReadOverrides(overrides));
-  KIWI_RETURN_IF_ERROR(loader.ReadVariables(variables));
+  errors->Add(loader.ReadText(text, path));
+  errors->Add(loader.ReadOverrides(overrides));
+  errors->Add(loader.ReadVariables(variables));
   auto config = std::make_unique<Config>();
   MutexLock lock(config->mu_);
   config->values_ = loader.Values();
@@ -97,6 +113,7 @@ Result<std::unique_ptr<Config>> Config::ReadSources(std::string_view text, const
   config->overrides_.assign(overrides.begin(), overrides.end());
   config->variables_.assign(variables.begin(), variables.end());
   config->external_ = loader.from_environment();
+  config->refused_ = loader.refused();
   if (!path.empty()) config->file_ = storage::CanonicalPath(path);
   return config;
 }
@@ -122,13 +139,18 @@ Status Config::ReadSecretFile(size_t option) {
   return {};
 }
 
-Status Config::CheckConflicts() const {
+void Config::AddConflicts(ErrorList* errors) const {
+  const auto was_refused = [this](std::string_view name) {
+    return !name.empty() && std::ranges::count(refused_, IndexOf(name)) != 0;
+  };
   MutexLock lock(mu_);
-  const auto conflict = FindConflict(values_);
-  if (!conflict) return {};
-  return Error(fmt::format("{}: {}{}{}", WhereLocked(IndexOf(conflict->option), conflict->with),
-                           conflict->reason, conflict->allowed.empty() ? "" : "; use ",
-                           conflict->allowed));
+  for (const Conflict& conflict : FindConflicts(values_)) {
+    // An option whose value was refused has kept its default, which the user did not intend.
+    if (was_refused(conflict.option) || was_refused(conflict.with)) continue;
+    errors->Add(Error(
+        fmt::format("{}: {}{}{}", WhereLocked(IndexOf(conflict.option), conflict.with),
+                    conflict.reason, conflict.allowed.empty() ? "" : "; use ", conflict.allowed)));
+  }
 }
 
 std::string Config::WhereLocked(size_t option, std::string_view with) const {
@@ -228,9 +250,9 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
     if (Options()[(*touched)[i]].Has(kPath))
       current.text = ResolvePath(working_directory_, current.text);
   }
-  const auto conflict = FindConflict(*values);
-  if (!conflict) return std::nullopt;
-  return fail(conflict->option, conflict->reason);
+  const std::vector<Conflict> conflicts = FindConflicts(*values);
+  if (conflicts.empty()) return std::nullopt;
+  return fail(conflicts.front().option, conflicts.front().reason);
 }
 
 std::optional<SetError> Config::Notify(NameValues pairs, std::vector<const Listener*>* called) {
@@ -314,8 +336,8 @@ void Config::Subscribe(const Rows& rows, Listener listener) {
 // Returns the configuration with which the server would restart if `text` were its file, given the
 // same environment and command line.
 Result<std::unique_ptr<Config>> Config::ReadNextStart(std::string_view text) const {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> next,
-                        ReadSources(text, file_, overrides_, variables_));
+  ErrorList errors;
+  std::unique_ptr<Config> next = ReadSources(text, file_, overrides_, variables_, &errors);
   for (const size_t option : external_) {
     // Copy only the values that came from secret files. `next` has already read those from the
     // environment.
@@ -324,7 +346,8 @@ Result<std::unique_ptr<Config>> Config::ReadNextStart(std::string_view text) con
     MutexLock lock(next->mu_);
     next->values_[option] = std::move(secret);
   }
-  KIWI_RETURN_IF_ERROR(next->CheckConflicts());
+  next->AddConflicts(&errors);
+  KIWI_RETURN_IF_ERROR(errors.status());
   return next;
 }
 

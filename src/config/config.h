@@ -53,15 +53,20 @@ class Config {
   Config(const Config&) = delete;
   Config& operator=(const Config&) = delete;
 
-  // Loads the configuration from `file`, the environment and `overrides`. Returns kConfig on error.
-  // For an invalid value, the message gives its location and the allowed values; for an unknown
-  // name, it suggests the closest match. An INI file may set each key only once. In a redis.conf
-  // and on the command line, the last value wins.
+  // Loads the configuration from `file`, the environment and `overrides`. Returns kConfig with one
+  // line per error. For an invalid value, it gives the location and the allowed values; for an
+  // unknown name, it suggests the closest match. An INI file may set each key only once. In a
+  // redis.conf and on the command line, the last value wins.
   static Result<std::unique_ptr<Config>> Load(const std::string& file,
                                               std::span<const Override> overrides);
   static Result<std::unique_ptr<Config>> Load(const CommandLine& line) {
     return Load(line.file, line.overrides);
   }
+  // Like Load, but adds the errors to `errors`, and returns the options that were accepted, so that
+  // the caller can check them further. They may conflict. Returns null if `file` cannot be read.
+  static std::unique_ptr<Config> LoadDespiteErrors(const std::string& file,
+                                                   std::span<const Override> overrides,
+                                                   ErrorList* errors);
   // Like Load, but takes the text of the file, and reads neither the environment nor secret files.
   // `path` is used in messages and by Rewrite.
   static Result<std::unique_ptr<Config>> Parse(std::string_view text, const std::string& path,
@@ -154,12 +159,13 @@ class Config {
   };
 
   // Reads all sources except secret files, and does not check for conflicts.
-  static Result<std::unique_ptr<Config>> ReadSources(std::string_view text, const std::string& path,
-                                                     std::span<const Override> overrides,
-                                                     std::span<const Variable> variables);
+  static std::unique_ptr<Config> ReadSources(std::string_view text, const std::string& path,
+                                             std::span<const Override> overrides,
+                                             std::span<const Variable> variables,
+                                             ErrorList* errors);
   // If the secret option has its companion option NAME-file set, loads the secret from that file.
   Status ReadSecretFile(size_t option);
-  Status CheckConflicts() const;
+  void AddConflicts(ErrorList* errors) const;
   Result<std::unique_ptr<Config>> ReadNextStart(std::string_view text) const;
 
   void Subscribe(const Rows& rows, Listener listener);
@@ -196,6 +202,7 @@ class Config {
   std::vector<Override> overrides_;  // The command-line options; a restart applies them again.
   std::vector<Variable> variables_;  // The environment variables; a restart applies them again.
   std::vector<size_t> external_;     // Options that came from the environment or a secret file.
+  std::vector<size_t> refused_;      // See Loader::refused.
   PasswordInForce password_in_force_ = [](const std::string&) { return true; };
   Listener change_password_ = [](const Config&) { return Status(); };
   InForce in_force_ = [] { return InForce::result_type(); };

@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <cstring>
 #include <fstream>
+#include <span>
 
 #include "base/text.h"
 
@@ -54,8 +55,10 @@ struct ParseState {
   std::string_view rest;
   std::string_view current;  // The last line read, in full. inih may get a truncated copy.
   int line = 0;
-  bool indented = false;       // True if `current` is indented.
-  bool section_is_new = true;  // True until the section's first key.
+  bool indented = false;         // True if `current` is indented.
+  bool section_is_new = true;    // True until the section's first key.
+  std::span<const int> skipped;  // The numbers of the malformed lines.
+  bool section_skipped = false;  // True below a malformed [section] line.
   std::vector<IniEntry> entries;
 };
 
@@ -73,7 +76,12 @@ char* NextLine(char* out, int size, void* stream) {
   state->rest.remove_prefix(length);
   ++state->line;
   state->indented = *out == ' ' || *out == '\t';
-  if (*out == '[') state->section_is_new = true;
+  const bool skipped = std::ranges::count(state->skipped, state->line) != 0;
+  if (*out == '[') {
+    state->section_is_new = true;
+    state->section_skipped = skipped;
+  }
+  if (skipped) *out = '\0';
   return out;
 }
 
@@ -87,7 +95,7 @@ std::string_view ValueIn(std::string_view line, std::string_view key, bool conti
 
 int OnEntry(void* user, const char* section, const char* name, const char* seen) {
   auto* state = static_cast<ParseState*>(user);
-  if (name == nullptr || seen == nullptr) return 1;
+  if (name == nullptr || seen == nullptr || state->section_skipped) return 1;
   // inih reports a continuation line as a repetition of the key.
   const bool continues = state->indented && !state->section_is_new;
   const std::string_view value = ValueIn(state->current, name, continues);
@@ -144,16 +152,22 @@ std::string_view IniComment(std::string_view line, std::string_view key) {
   return {};
 }
 
-Result<std::vector<IniEntry>> ParseIni(std::string_view text) {
+Result<std::vector<IniEntry>> ParseIni(std::string_view text, std::vector<std::string>* errors) {
   KIWI_RETURN_IF_ERROR(CheckIsText(text));
-  ParseState state;
-  state.rest = text;
-  const int bad_line = ini_parse_stream(NextLine, &state, OnEntry, &state);
-  if (bad_line != 0) {
-    return Status(StatusCode::kConfig,
-                  fmt::format("{}: neither a [section], nor key = value, nor a comment", bad_line));
+  // inih names only the first malformed line, so parse the text again without each one.
+  for (std::vector<int> skipped;;) {
+    ParseState state;
+    state.rest = text;
+    state.skipped = skipped;
+    const int bad_line = ini_parse_stream(NextLine, &state, OnEntry, &state);
+    if (bad_line == 0) return std::move(state.entries);
+    std::string error =
+        fmt::format("{}: neither a [section], nor key = value, nor a comment", bad_line);
+    if (errors == nullptr || skipped.size() == kErrorsMax)
+      return Status(StatusCode::kConfig, std::move(error));
+    errors->push_back(std::move(error));
+    skipped.push_back(bad_line);
   }
-  return std::move(state.entries);
 }
 
 Result<std::string> ReadConfigFile(const std::string& path) {

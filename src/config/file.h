@@ -15,6 +15,8 @@
 namespace kiwi::config {
 
 inline constexpr size_t kMaxFileBytes = 1 << 20;
+// Reading stops after this many errors, because the file is then hardly a configuration.
+inline constexpr size_t kErrorsMax = 100;
 
 struct IniEntry {
   int line = 0;       // Counted from 1.
@@ -42,7 +44,9 @@ bool IsRedisConf(std::string_view text);
 
 // Both parsers return kConfig with a message that begins with the line number: "12: …".
 Result<std::vector<Directive>> ParseRedisConf(std::string_view text);
-Result<std::vector<IniEntry>> ParseIni(std::string_view text);
+// If `errors` is not null, ParseIni skips malformed lines, and appends their messages to it.
+Result<std::vector<IniEntry>> ParseIni(std::string_view text,
+                                       std::vector<std::string>* errors = nullptr);
 
 // Returns the trailing comment of an INI line, including the blanks before it, or an empty string
 // if there is none. `key` is the key that the line sets.

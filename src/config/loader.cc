@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <map>
 #include <optional>
+#include <set>
 #include <sstream>
 #include <utility>
 
@@ -27,6 +28,12 @@ std::string DidYouMean(const std::string& nearest) {
   return nearest.empty() ? "" : fmt::format("; did you mean \"{}\"?", nearest);
 }
 
+// Returns the advice for an unknown option, given the nearest known one.
+std::string AdviceFor(const std::string& nearest) {
+  if (!nearest.empty()) return DidYouMean(nearest);
+  return "; remove it, or look up the right name with kiwi-server --print-config";
+}
+
 Status UnknownKey(const std::string& where, IniEntry entry) {
   // Quote only the key's first word: if the line was meant for a redis.conf, the rest may be a
   // password.
@@ -44,7 +51,7 @@ Status UnknownKey(const std::string& where, IniEntry entry) {
                                entry.section, entry.key, Options()[*elsewhere].section));
   }
   return Refusal(fmt::format("{}: [{}] {}: unknown key{}", where, entry.section, entry.key,
-                             DidYouMean(NearestOption(entry.section, entry.key))));
+                             AdviceFor(NearestOption(entry.section, entry.key))));
 }
 
 // Returns the error message for an unknown directive or flag.
@@ -55,7 +62,7 @@ std::string WhyUnknown(const std::string& name) {
   }
   if (name.starts_with('['))
     return "a file in Redis's form has no sections; write raft.fsync always";
-  return "unknown option" + DidYouMean(NearestOption(name));
+  return "unknown option" + AdviceFor(NearestOption(name));
 }
 
 std::string WhyWrong(const OptionSpec& row, const Status& status) {
@@ -107,11 +114,17 @@ bool IsServiceLink(std::string_view name, std::string_view text) {
   return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
 }
 
-// Returns true for variables with which Kubernetes or Docker's --link describe a service, such as
-// KIWI_PORT_6379_TCP_ADDR and KIWI_METRICS_SERVICE_HOST.
-bool IsServiceDetail(std::string_view name) {
-  return name == "KIWI_NAME" || name.find("_SERVICE_") != std::string_view::npos ||
-         name.find("_PORT_") != std::string_view::npos;
+// Returns true for a variable that is not meant for the server.
+bool IsForeign(std::string_view name) {
+  // kiwi-ctl and the systemd units read the first six. Docker's --link sets the last two.
+  constexpr std::string_view kPrefixes[] = {"KIWI_CTL",  "KIWI_IMPORT_",      "KIWI_KEY_FILE",
+                                            "KIWI_ARGS", "KIWI_ARCHIVE_ARGS", "KIWI_SHELL_COMMAND",
+                                            "KIWI_NAME", "KIWI_ENV_"};
+  const auto has = [name](std::string_view part) { return name.find(part) != name.npos; };
+  // Kubernetes and Docker describe a service with variables such as KIWI_PORT_6379_TCP_ADDR and
+  // KIWI_METRICS_SERVICE_HOST.
+  return name == kVariablePrefix || has("_SERVICE_HOST") || has("_SERVICE_PORT") || has("_PORT_") ||
+         std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); });
 }
 
 // Returns the non-empty environment variables that start with KIWI_, except for Kubernetes service
@@ -129,13 +142,11 @@ std::map<std::string, std::string> PrefixedVariables() {
   return found;
 }
 
-// Returns the option that an unknown KIWI_ variable was probably meant to set, if any. Only a close
-// match counts, because other programs use the KIWI_ prefix too.
+// Returns the option that an unknown KIWI_ variable was probably meant to set, if any.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
   std::string words = name.substr(kVariablePrefix.size());
-  if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
-  if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
+  if (words.size() < kLettersMin) return std::nullopt;
   std::ranges::replace(words, '_', '-');
   // Recognize the mistake of including the section, as in KIWI_NETWORK_PORT for KIWI_PORT. A
   // command-line flag may prefix a Redis option with its section, but a variable may not.
@@ -147,6 +158,18 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
 }
 
 }  // namespace
+
+void ErrorList::Add(const Status& status) {
+  if (status.ok()) return;
+  std::istringstream lines{std::string(status.message())};
+  for (std::string line; !full() && std::getline(lines, line);) {
+    if (std::ranges::count(errors_, line) == 0) errors_.push_back(line);
+  }
+}
+
+Status ErrorList::status() const {
+  return empty() ? Status() : Refusal(fmt::to_string(fmt::join(errors_, "\n")));
+}
 
 Environment ReadEnvironment() {
   Environment environment;
@@ -161,11 +184,11 @@ Environment ReadEnvironment() {
         {.option = option, .text = secret ? ReadSecretVariable(found.key()) : found.mapped()});
   }
   for (const auto& variable : unclaimed) {
+    if (IsForeign(variable.first)) continue;
     const auto meant = OptionMeantBy(variable.first);
-    if (!meant) continue;
     environment.warnings.push_back(
-        fmt::format("ignoring an environment variable that names no option name={} nearest={}",
-                    variable.first, VariableName(*meant)));
+        fmt::format("ignoring an environment variable that names no option name={}{}",
+                    variable.first, meant ? " nearest=" + VariableName(*meant) : ""));
   }
   return environment;
 }
@@ -179,55 +202,79 @@ Loader::Loader()
     : values_(DefaultValues().begin(), DefaultValues().end()), places_(Options().size()) {}
 
 Status Loader::ReadText(std::string_view text, const std::string& path) {
-  if (!IsRedisConf(text)) return ReadIni(text, path);
-  const auto directives = ParseRedisConf(text);
-  if (!directives.ok()) return Refusal(fmt::format("{}:{}", path, directives.status().message()));
-  has_redis_conf_ |= !path.empty();
-  open_files_.push_back(storage::CanonicalPath(path));
-  for (const Directive& directive : *directives)
-    KIWI_RETURN_IF_ERROR(ReadDirective(directive, path));
-  open_files_.pop_back();
-  return {};
+  IsRedisConf(text) ? ReadRedisConf(text, path) : ReadIni(text, path);
+  return errors_.status();
 }
 
-Status Loader::ReadIni(std::string_view text, const std::string& path) {
-  const auto entries = ParseIni(text);
-  if (!entries.ok()) return Refusal(fmt::format("{}:{}", path, entries.status().message()));
-  std::vector<bool> seen(Options().size());
+void Loader::ReadRedisConf(std::string_view text, const std::string& path) {
+  const auto directives = ParseRedisConf(text);
+  if (!directives.ok())
+    return errors_.Add(Refusal(fmt::format("{}:{}", path, directives.status().message())));
+  has_redis_conf_ |= !path.empty();
+  open_files_.push_back(storage::CanonicalPath(path));
+  for (const Directive& directive : *directives) {
+    if (!errors_.full()) errors_.Add(ReadDirective(directive, path));
+  }
+  open_files_.pop_back();
+}
+
+void Loader::ReadIni(std::string_view text, const std::string& path) {
+  std::vector<std::string> malformed;
+  const auto entries = ParseIni(text, &malformed);
+  if (!entries.ok()) malformed.emplace_back(entries.status().message());
+  for (const std::string& error : malformed)
+    errors_.Add(Refusal(fmt::format("{}:{}", path, error)));
+  if (!entries.ok()) return;
+  std::map<size_t, int> first_lines;
+  std::set<std::string> unknown_sections;
   for (const IniEntry& entry : *entries) {
+    if (errors_.full()) return;
     const std::string where = fmt::format("{}:{}", path, entry.line);
     const auto option = FindOption(entry.section, entry.key);
-    if (!option) return UnknownKey(where, entry);
-    const OptionSpec& row = Options()[*option];
-    if (seen[*option] && row.type != OptionType::kLines) {
-      return Refusal(fmt::format("{}: [{}] {}: set twice, first at {}", where, entry.section,
-                                 entry.key, places_[*option]));
+    if (!option) {
+      // Name an unknown section once, and not for each of its keys.
+      if (entry.section.empty() || IsSection(entry.section) ||
+          unknown_sections.insert(entry.section).second) {
+        errors_.Add(UnknownKey(where, entry));
+      }
+    } else if (const auto [first, is_first] = first_lines.emplace(*option, entry.line);
+               is_first || Options()[*option].type == OptionType::kLines) {
+      errors_.Add(ReadIniEntry(*option, entry, path));
+    } else {
+      errors_.Add(Refusal(fmt::format("{}: [{}] {}: set twice, first at {}:{}", where,
+                                      entry.section, entry.key, path, first->second)));
     }
-    seen[*option] = true;
-    auto value = ParseValueText(row, entry.value, /*verbatim=*/false, values_[*option]);
-    if (!value.ok()) {
-      // Hide multi-line values as well as secrets. If a line with a secret is indented by mistake,
-      // it becomes part of the value above it.
-      const bool hidden = row.Has(kSecret) || entry.last_line != entry.line;
-      return Refusal(fmt::format("{}: [{}] {} = {}: {}", where, entry.section, entry.key,
-                                 hidden ? kHidden : entry.value, WhyWrong(row, value.status())));
-    }
-    Store(*option, std::move(value).value(), path, where);
   }
+}
+
+Status Loader::ReadIniEntry(size_t option, const IniEntry& entry, const std::string& path) {
+  const std::string where = fmt::format("{}:{}", path, entry.line);
+  const OptionSpec& row = Options()[option];
+  auto value = ParseValueText(row, entry.value, /*verbatim=*/false, values_[option]);
+  if (!value.ok()) {
+    // Hide multi-line values as well as secrets. If a line with a secret is indented by mistake,
+    // it becomes part of the value above it.
+    const bool hidden = row.Has(kSecret) || entry.last_line != entry.line;
+    return RefuseValue(option,
+                       fmt::format("{}: [{}] {} = {}: {}", where, entry.section, entry.key,
+                                   hidden ? kHidden : entry.value, WhyWrong(row, value.status())));
+  }
+  Store(option, std::move(value).value(), path, where);
   return {};
 }
 
 Status Loader::ReadDirective(const Directive& directive, const std::string& path) {
   const std::string where = fmt::format("{}:{}", path, directive.line);
+  const auto option = FindOption(directive.name);
   const auto refuse = [&](const std::string& why) {
     // Quote only the text before '=': if the line was meant for an INI file, a password may follow.
     const std::string name = directive.name.substr(0, directive.name.find('='));
-    return Refusal(fmt::format("{}: {}: {}", where, name, why));
+    std::string message = fmt::format("{}: {}: {}", where, name, why);
+    return option ? RefuseValue(*option, std::move(message)) : Refusal(std::move(message));
   };
   std::vector<std::string> words;
   if (!SplitArgs(directive.arguments, &words)) return refuse("unbalanced quotes");
   if (directive.name == "include") return Include(words, where);
-  const auto option = FindOption(directive.name);
   if (!option) return refuse(WhyUnknown(directive.name));
   const OptionSpec& row = Options()[*option];
   // Reject a directive without arguments. Otherwise a bare `requirepass`, left by a broken
@@ -240,8 +287,8 @@ Status Loader::ReadDirective(const Directive& directive, const std::string& path
 }
 
 Status Loader::ReadOverrides(std::span<const Override> overrides) {
-  for (const Override& given : overrides) KIWI_RETURN_IF_ERROR(ReadOverride(given));
-  return {};
+  for (const Override& given : overrides) errors_.Add(ReadOverride(given));
+  return errors_.status();
 }
 
 Status Loader::ReadOverride(const Override& given) {
@@ -255,9 +302,9 @@ Status Loader::ReadOverride(const Override& given) {
   const OptionSpec& row = Options()[*option];
   auto value = ParseArguments(row, given.words, values_[*option]);
   if (!value.ok()) {
-    return Refusal(fmt::format("{}: --{} {}: [{}] {}: {}", place, given.name,
-                               row.Has(kSecret) ? kHidden : words, row.section, row.name,
-                               WhyWrong(row, value.status())));
+    return RefuseValue(*option, fmt::format("{}: --{} {}: [{}] {}: {}", place, given.name,
+                                            row.Has(kSecret) ? kHidden : words, row.section,
+                                            row.name, WhyWrong(row, value.status())));
   }
   Store(*option, std::move(value).value(), place, place);
   return {};
@@ -268,14 +315,14 @@ Status Loader::ReadVariables(std::span<const Variable> variables) {
     if (Options()[option].type == OptionType::kLines) {
       std::istringstream lines(text);
       for (std::string line; std::getline(lines >> std::ws, line);) {
-        KIWI_RETURN_IF_ERROR(ReadVariable(option, line));
+        errors_.Add(ReadVariable(option, line));
       }
     } else if (places_[option] != kCommandLine) {
-      KIWI_RETURN_IF_ERROR(ReadVariable(option, text));
+      errors_.Add(ReadVariable(option, text));
       from_environment_.push_back(option);
     }
   }
-  return {};
+  return errors_.status();
 }
 
 Status Loader::ReadVariable(size_t option, const std::string& text) {
@@ -284,8 +331,9 @@ Status Loader::ReadVariable(size_t option, const std::string& text) {
   auto value = HasFileOption(row) ? ParseSecret(row, text)
                                   : ParseArguments(row, std::span(&text, 1), values_[option]);
   if (!value.ok()) {
-    return Refusal(fmt::format("{}: [{}] {} = {}: {}", place, row.section, row.name,
-                               row.Has(kSecret) ? kHidden : text, WhyWrong(row, value.status())));
+    return RefuseValue(
+        option, fmt::format("{}: [{}] {} = {}: {}", place, row.section, row.name,
+                            row.Has(kSecret) ? kHidden : text, WhyWrong(row, value.status())));
   }
   Store(option, std::move(value).value(), place, place);
   return {};
@@ -296,9 +344,7 @@ Status Loader::Include(std::span<const std::string> arguments, const std::string
   if (arguments.size() != 1) return Refusal(context + ": wrong number of arguments");
   const auto paths = ExpandPattern(ResolvePath(WorkingDirectory(), arguments[0]));
   if (!paths.ok()) return paths.status().WithContext(context);
-  for (const std::string& path : *paths) {
-    if (const Status read = IncludeFile(path); !read.ok()) return read.WithContext(context);
-  }
+  for (const std::string& path : *paths) errors_.Add(IncludeFile(path).WithContext(context));
   return {};
 }
 
@@ -311,7 +357,13 @@ Status Loader::IncludeFile(const std::string& path) {
   }
   KIWI_RETURN_IF_ERROR(CheckRereadable(path));
   KIWI_ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(path));
-  return ReadText(text, path);
+  (void)ReadText(text, path);  // Its errors are in errors_, each with its own file and line.
+  return {};
+}
+
+Status Loader::RefuseValue(size_t option, std::string message) {
+  refused_.push_back(option);
+  return Refusal(std::move(message));
 }
 
 void Loader::Store(size_t option, Value value, const std::string& source, std::string place) {

@@ -19,6 +19,20 @@ inline constexpr std::string_view kHidden = "…";
 // The location that error messages show for an option that was set by a flag.
 inline constexpr std::string_view kCommandLine = "command line";
 
+// Collects the errors in a configuration, so that one run can report them all.
+class ErrorList {
+ public:
+  // Adds each line of a failed status as one error. Drops duplicates, and errors beyond kErrorsMax.
+  void Add(const Status& status);
+  bool empty() const { return errors_.empty(); }
+  bool full() const { return errors_.size() >= kErrorsMax; }
+  // Returns OK, or kConfig with one error per line.
+  Status status() const;
+
+ private:
+  std::vector<std::string> errors_;
+};
+
 struct Variable {
   size_t option = 0;
   std::string text;  // Never empty.
@@ -26,7 +40,7 @@ struct Variable {
 
 struct Environment {
   std::vector<Variable> variables;    // In the order of Options().
-  std::vector<std::string> warnings;  // Log lines about variables that look misspelled.
+  std::vector<std::string> warnings;  // Log lines about variables that name no option.
 };
 
 // Reads this process's environment variables, and hides the secret ones from the process list.
@@ -37,8 +51,9 @@ Environment ReadEnvironment();
 // Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
 std::string ResolvePath(const std::string& folder, const std::string& path);
 
-// Accumulates option values from each source in turn. Not thread-safe. Errors have the code
-// kConfig, and their messages give the location, the option and the allowed values.
+// Accumulates option values from each source in turn. Not thread-safe. The Read methods skip
+// whatever is wrong, and return all errors so far, as ErrorList::status does. Each error gives the
+// location, the option and the allowed values.
 class Loader {
  public:
   Loader();
@@ -61,16 +76,22 @@ class Loader {
   const std::vector<std::string>& places() const { return places_; }
   // Returns the options that were set by environment variables.
   const std::vector<size_t>& from_environment() const { return from_environment_; }
+  // Returns the options for which a value was refused.
+  const std::vector<size_t>& refused() const { return refused_; }
   // Returns warnings about settings that behave differently than in Redis.
   std::vector<std::string> Warnings() const;
 
  private:
-  Status ReadIni(std::string_view text, const std::string& path);
+  void ReadIni(std::string_view text, const std::string& path);
+  Status ReadIniEntry(size_t option, const IniEntry& entry, const std::string& path);
+  void ReadRedisConf(std::string_view text, const std::string& path);
   Status ReadDirective(const Directive& directive, const std::string& path);
   Status ReadOverride(const Override& given);
   Status ReadVariable(size_t option, const std::string& text);
   Status Include(std::span<const std::string> arguments, const std::string& where);
   Status IncludeFile(const std::string& path);
+  // Notes that the option's value was refused, and returns `message` as an error.
+  Status RefuseValue(size_t option, std::string message);
   // Sets the option's value. `source` names the file, variable or command line that gave the value,
   // and `place` is its location for messages.
   void Store(size_t option, Value value, const std::string& source, std::string place);
@@ -78,6 +99,8 @@ class Loader {
 
   std::vector<Value> values_;
   std::vector<std::string> places_;
+  ErrorList errors_;
+  std::vector<size_t> refused_;
   std::vector<size_t> from_environment_;
   std::vector<std::string> user_sources_;  // The source of each `user` line.
   std::vector<std::string> open_files_;    // The files being read, outermost first.

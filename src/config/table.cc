@@ -326,6 +326,38 @@ std::string DefaultFromField(const OptionSpec& row) {
 
 // --- names ---
 
+// Splits an option's name at dots and dashes.
+std::vector<std::string> WordsOfName(std::string_view name) {
+  std::vector<std::string> words(1);
+  for (const char c : AsciiLower(name)) {
+    if (c == '.' || c == '-') {
+      words.emplace_back();
+    } else {
+      words.back() += c;
+    }
+  }
+  return words;
+}
+
+// Returns the only option whose full name differs from `name` in one inner word, or null. This
+// finds a setting that the user knows by another term: raft.snapshot-percent leads to
+// raft.checkpoint-percent.
+const OptionSpec* OptionWithAnotherWord(std::string_view name) {
+  const std::vector<std::string> wanted = WordsOfName(name);
+  std::vector<const OptionSpec*> found;
+  for (const OptionSpec& row : Options()) {
+    const std::vector<std::string> words = WordsOfName(row.full_name);
+    if (words.size() != wanted.size() || words.front() != wanted.front() ||
+        words.back() != wanted.back()) {
+      continue;
+    }
+    size_t different = 0;
+    for (size_t i = 0; i < words.size(); ++i) different += words[i] != wanted[i] ? 1 : 0;
+    if (different == 1) found.push_back(&row);
+  }
+  return found.size() == 1 ? found.front() : nullptr;
+}
+
 bool HasName(const OptionSpec& row, std::string_view name) {
   return row.name == name || (!row.alias.empty() && row.alias == name);
 }
@@ -448,7 +480,10 @@ std::string NearestOption(std::string_view name) {
     nearest.Offer(row.name, shown);
     if (!row.alias.empty()) nearest.Offer(row.alias, row.alias);
   }
-  return nearest.Take();
+  std::string typo = nearest.Take();
+  if (!typo.empty()) return typo;
+  const OptionSpec* const renamed = OptionWithAnotherWord(name);
+  return renamed != nullptr ? std::string(renamed->shown_name()) : "";
 }
 
 std::string NearestOption(std::string_view section, std::string_view name) {
@@ -456,7 +491,10 @@ std::string NearestOption(std::string_view section, std::string_view name) {
   for (const OptionSpec& row : Options()) {
     if (row.section == section) nearest.Offer(row.name, row.name);
   }
-  return nearest.Take();
+  std::string typo = nearest.Take();
+  if (!typo.empty()) return typo;
+  const OptionSpec* const renamed = OptionWithAnotherWord(fmt::format("{}.{}", section, name));
+  return renamed != nullptr && renamed->section == section ? std::string(renamed->name) : "";
 }
 
 std::string NearestSection(std::string_view section) {
@@ -527,27 +565,29 @@ void StoreValues(const Rows& rows, std::span<const Value> values) {
   }
 }
 
-std::optional<Conflict> FindConflict(std::span<const Value> values) {
+std::vector<Conflict> FindConflicts(std::span<const Value> values) {
+  std::vector<Conflict> conflicts;
   for (size_t i = 0; i < values.size(); ++i) {
     const OptionSpec& row = Options()[i];
     if (row.bound.empty()) continue;
     const Value& bound = values[IndexOf(row.bound)];
     if (row.strict_bound ? values[i].number < bound.number : values[i].number <= bound.number)
       continue;
-    return Conflict{
-        .option = row.shown_name(),
-        .reason = fmt::format("must be {} {}, which is {}", row.strict_bound ? "below" : "at most",
-                              row.bound, bound.text),
-        .with = row.bound};
+    conflicts.push_back(
+        {.option = row.shown_name(),
+         .reason = fmt::format("must be {} {}, which is {}", row.strict_bound ? "below" : "at most",
+                               row.bound, bound.text),
+         .with = row.bound});
   }
   if (const Value& primary = values[IndexOf("replicaof")];
       !primary.words.empty() && AsciiLower(primary.text) != "no one") {
-    return Conflict{
-        "replicaof",
-        "Kiwi replicates by Raft and cannot be the replica of a Redis server; use raft.join to "
-        "join other Kiwi nodes, or kiwi-ctl import to copy the data of Redis"};
+    conflicts.push_back(
+        {"replicaof",
+         "Kiwi replicates by Raft and cannot be the replica of a Redis server; use raft.join to "
+         "join other Kiwi nodes, or kiwi-ctl import to copy the data of Redis"});
   }
-  return g_features.find_conflict(values);
+  std::ranges::move(g_features.find_conflicts(values), std::back_inserter(conflicts));
+  return conflicts;
 }
 
 void SetFeatureOptions(FeatureOptions features) { g_features = features; }

@@ -47,8 +47,8 @@ class TableBuilder {
 // headers, so the program supplies their options at startup (server/tables.h).
 struct FeatureOptions {
   void (*add_rows)(TableBuilder* table) = nullptr;
-  // Checks the rules that span several options, and returns the first violation.
-  std::optional<Conflict> (*find_conflict)(std::span<const Value> values) = nullptr;
+  // Checks the rules that span several options, and returns the violations.
+  std::vector<Conflict> (*find_conflicts)(std::span<const Value> values) = nullptr;
 };
 // Call this before any other function in this file.
 void SetFeatureOptions(FeatureOptions features);
@@ -94,8 +94,8 @@ T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
   StoreValues(rows_of(options), values);
   return options;
 }
-// Returns the first conflict between the values.
-std::optional<Conflict> FindConflict(std::span<const Value> values);
+// Returns the conflicts between the values.
+std::vector<Conflict> FindConflicts(std::span<const Value> values);
 
 // The parsers below return kInvalidArgument, with the message that Redis uses for CONFIG SET.
 // `current` supplies whatever the input leaves out: the earlier lines of a kLines option, and the

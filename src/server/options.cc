@@ -7,6 +7,7 @@
 #include <array>
 #include <cerrno>
 #include <cstring>
+#include <iterator>
 #include <utility>
 #include <vector>
 
@@ -50,17 +51,17 @@ std::optional<Conflict> FindPortConflict(const net::ListenerOptions& clients, in
   return std::nullopt;
 }
 
-std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
+std::vector<Conflict> FindTlsConflicts(std::span<const config::Value> values) {
+  std::vector<Conflict> conflicts;
   const auto is_set = [values](std::string_view name) {
     const std::string& text = values[config::IndexOf(name)].text;
     return !text.empty() && text != "no" && text != "0";
   };
-  const auto missing = [](std::string_view name, std::string_view by) {
-    return Conflict{name, fmt::format("is needed for {}", by), "a PEM file", by};
+  const auto require = [&](std::string_view name, std::string_view by) {
+    if (is_set(name) || std::ranges::count(conflicts, name, &Conflict::option) != 0) return;
+    conflicts.push_back({name, fmt::format("is needed for {}", by), "a PEM file", by});
   };
-  if (is_set("tls-client-cert-file") && !is_set("tls-client-key-file")) {
-    return missing("tls-client-key-file", "tls-client-cert-file");
-  }
+  if (is_set("tls-client-cert-file")) require("tls-client-key-file", "tls-client-cert-file");
   // The options that enable TLS, each paired with whether it makes Kiwi verify the other side's
   // certificate.
   const std::pair<std::string_view, bool> uses[] = {
@@ -72,19 +73,17 @@ std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
       {"metrics.tls", values[config::IndexOf("metrics.tls")].text == "mutual"}};
   for (const auto& [use, verifies] : uses) {
     if (!is_set(use)) continue;
-    if (!is_set("tls-cert-file")) return missing("tls-cert-file", use);
-    if (!is_set("tls-key-file")) return missing("tls-key-file", use);
-    if (verifies && !is_set("tls-ca-cert-file") && !is_set("tls-ca-cert-dir")) {
-      return missing("tls-ca-cert-file", use);
-    }
+    require("tls-cert-file", use);
+    require("tls-key-file", use);
+    if (verifies && !is_set("tls-ca-cert-dir")) require("tls-ca-cert-file", use);
   }
-  if (!is_set("raft.port") || is_set("raft.secret") || is_set("tls.node-names"))
-    return std::nullopt;
+  if (!is_set("raft.port") || is_set("raft.secret") || is_set("tls.node-names")) return conflicts;
   for (const std::string_view use : {"tls-cluster", "tls-replication", "tls.cluster-transition"}) {
     if (!is_set(use)) continue;
-    return Conflict{use, "needs raft.secret or tls.node-names to tell nodes from clients"};
+    conflicts.push_back({use, "needs raft.secret or tls.node-names to tell nodes from clients"});
+    break;
   }
-  return std::nullopt;
+  return conflicts;
 }
 
 // --- startup ---
@@ -132,6 +131,29 @@ int WriteAccessError(std::string path) {
     path = storage::ParentPath(path);
   }
   return 0;
+}
+
+bool NodesUseTls(const tls::StoreOptions& store) {
+  return store.policy.migrate || store.replication || store.policy.nodes_may_differ;
+}
+
+bool NeedsTls(const Config& config) {
+  const tls::StoreOptions store = config.Read(tls::StoreRows);
+  return NodesUseTls(store) || store.port != 0 ||
+         config.Read(sentinel::SentinelRows).tls_port != 0 ||
+         config.Read(monitoring::MetricsRows).http.behind_gateway;
+}
+
+// Adds an error for each TLS file that the server needs and cannot read.
+void CheckTlsFiles(const Config& config, config::ErrorList* errors) {
+  if (!NeedsTls(config)) return;
+  for (const config::OptionSpec& row : config::Options()) {
+    if (row.section != "tls" || !row.Has(config::kPath)) continue;
+    const std::string path = config.GetText(row.full_name);
+    if (path.empty() || access(path.c_str(), R_OK) == 0) continue;
+    const std::string why = std::strerror(errno);
+    errors->Add({StatusCode::kConfig, config.Where(row.full_name) + ": cannot be read: " + why});
+  }
 }
 
 // --- changes that can fail ---
@@ -253,36 +275,47 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   return {};
 }
 
-Result<ServerOptions> CheckedServerOptions(const Config& config) {
-  ServerOptions options = MakeServerOptions(config);
-  KIWI_ASSIGN_OR_RETURN(options.acceptor.listener.bind, ListenAddresses(config));
-  KIWI_RETURN_IF_ERROR(Service::Check(config));
-  KIWI_RETURN_IF_ERROR(monitoring::CheckMetrics(options.metrics));
-  KIWI_RETURN_IF_ERROR(monitoring::CheckTracing(options.tracing));
-  KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
-  KIWI_ASSIGN_OR_RETURN(options.users, acl::ReadConfiguredUsers(config));
+Result<ServerOptions> CheckedServerOptions(const Config& config, config::ErrorList errors) {
+  Result<std::vector<std::string>> bind = ListenAddresses(config);
+  errors.Add(bind.status());
+  errors.Add(Service::Check(config));
+  errors.Add(monitoring::CheckMetrics(config.Read(monitoring::MetricsRows)));
+  errors.Add(monitoring::CheckTracing(config.Read(monitoring::TracingRows)));
+  Result<acl::AclUserTable> users = acl::ReadConfiguredUsers(config);
+  errors.Add(users.status());
   Result<std::string> renames =
       commands::Renames::Encode(config.Read(connection::ClientRows).renames);
-  KIWI_RETURN_IF_ERROR(renames.status().WithContext(config.Where("rename-command")));
+  errors.Add(renames.status().WithContext(config.Where("rename-command")));
+  if (const std::string path = config.GetText("raft.size-file"); !path.empty())
+    errors.Add(
+        membership::ReadNodeSetSize(path).status().WithContext(config.Where("raft.size-file")));
+  CheckTlsFiles(config, &errors);
+  KIWI_RETURN_IF_ERROR(errors.status());
+
+  ServerOptions options = MakeServerOptions(config);
+  options.acceptor.listener.bind = *std::move(bind);
+  options.users = *std::move(users);
   options.renames = *std::move(renames);
+  KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
   return options;
 }
 
 Status CheckWriteAccess(const Config& config) {
+  config::ErrorList errors;
   for (const std::string_view option : {"dir", "raft.log-dir", "logfile", "log.audit-file"}) {
     const std::string path = config.GetText(option);
     if (path.empty()) continue;
     if (const int error = WriteAccessError(option.ends_with("dir") ? path + "/" : path);
         error != 0) {
-      return {StatusCode::kConfig,
-              config.Where(option) + ": cannot be written to: " + std::strerror(error)};
+      errors.Add({StatusCode::kConfig,
+                  config.Where(option) + ": cannot be written to: " + std::strerror(error)});
     }
   }
   // The folder of the unix socket must exist already, because the server does not create it.
   const std::string socket = config.GetText("unixsocket");
   if (!socket.empty() && !storage::IsDirectory(storage::ParentPath(socket)))
-    return {StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"};
-  return {};
+    errors.Add({StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"});
+  return errors.status();
 }
 
 Status CheckFolders(const Config& config) {
@@ -313,12 +346,9 @@ void KeepHostName(const raft::Membership& stored, ServerOptions* options) {
 Status ConfigureTls(const Config& config, const ServerOptions& options) {
   tls::StoreOptions store = config.Read(tls::StoreRows);
   store.policy.between_nodes = store.policy.migrate || store.replication;
-  const bool for_nodes = store.policy.between_nodes || store.policy.nodes_may_differ;
-  const bool needed = for_nodes || store.port != 0 ||
-                      config.Read(sentinel::SentinelRows).tls_port != 0 ||
-                      config.Read(monitoring::MetricsRows).http.behind_gateway;
-  if (!needed) store.context = {};
-  if (for_nodes && options.cluster) store.context.node_host = options.cluster->self.raft_host;
+  if (!NeedsTls(config)) store.context = {};
+  if (NodesUseTls(store) && options.cluster)
+    store.context.node_host = options.cluster->self.raft_host;
   return options.tls->Configure(store.context, store.policy);
 }
 
@@ -397,23 +427,23 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(lua::WatchRows);
 }
 
-std::optional<Conflict> FindFeatureConflict(std::span<const config::Value> values) {
+std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values) {
   const auto read = [values](auto rows_of) { return config::ReadValues(rows_of, values); };
   const membership::MemberOptions member = read(membership::MemberRows);
+  std::vector<Conflict> conflicts = membership::FindConflicts(member);
+  std::ranges::move(FindTlsConflicts(values), std::back_inserter(conflicts));
   for (const std::optional<Conflict>& conflict : {
            raft::FindConflict(read(raft::TimeoutRows)),
-           membership::FindConflict(member),
            FindPortConflict(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
-           FindTlsConflict(values),
            backup::FindPersistenceConflict(values),
            connection::FindConflict(read(connection::PriorityRows)),
            FindConflict(read(ServiceRows)),
            acl::FindConflict(read(acl::UserRows)),
            FindConflict(read(FaultRows)),
        }) {
-    if (conflict) return conflict;
+    if (conflict) conflicts.push_back(*conflict);
   }
-  return std::nullopt;
+  return conflicts;
 }
 
 }  // namespace kiwi::server

@@ -60,20 +60,23 @@ struct ServerOptions {
 };
 
 // The two callbacks of config::FeatureOptions. AddFeatureOptions adds every feature's options to
-// the table. FindFeatureConflict checks the rules that involve several options.
+// the table. FindFeatureConflicts checks the rules that involve several options.
 void AddFeatureOptions(config::TableBuilder* table);
-std::optional<config::Conflict> FindFeatureConflict(std::span<const config::Value> values);
+std::vector<config::Conflict> FindFeatureConflicts(std::span<const config::Value> values);
 
 // Builds the ServerOptions from the configured values alone, without reading any file.
 ServerOptions MakeServerOptions(const config::Config& config);
 // Fills in the node's id and peers in `options`, and also `options->cluster` if raft.port is set.
 // Returns kConfig if the data directory belongs to another node.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
-// Calls MakeServerOptions and SetUpCluster, and checks the configured users, hosts, commands and
-// files. Writes no file.
-Result<ServerOptions> CheckedServerOptions(const config::Config& config);
+// Checks the configured users, hosts, commands and files, and then calls MakeServerOptions and
+// SetUpCluster. Writes no file. Returns kConfig with one line per error, beginning with `errors`.
+// The options may conflict only if `errors` is not empty.
+Result<ServerOptions> CheckedServerOptions(const config::Config& config,
+                                           config::ErrorList errors = {});
 
-// Returns kConfig if the process lacks write permission for the data or log files. Writes nothing.
+// Returns kConfig with a line for each data or log file that the process may not write to. Writes
+// nothing.
 Status CheckWriteAccess(const config::Config& config);
 // Creates the data folders. Returns kConfig if one is not writable.
 Status CheckFolders(const config::Config& config);

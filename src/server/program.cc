@@ -12,6 +12,7 @@
 #include <functional>
 #include <set>
 #include <span>
+#include <sstream>
 #include <string>
 #include <utility>
 #include <vector>
@@ -44,7 +45,9 @@ namespace {
 constexpr int kRestart = -1;  // Run returns this instead of an exit code to ask for a restart.
 
 int Fail(const Status& status) {
-  std::fprintf(stderr, "kiwi-server: %s\n", std::string(status.message()).c_str());
+  std::istringstream lines{std::string(status.message())};
+  for (std::string line; std::getline(lines, line);)
+    std::fprintf(stderr, "kiwi-server: %s\n", line.c_str());
   return 1;
 }
 
@@ -155,12 +158,29 @@ void WarnOfRedisFiles(const config::Config& config) {
   }
 }
 
+// Returns `errors`, followed by all other errors that can be found without starting. `config` is
+// null if its file could not be read.
+Status FindAllErrors(const config::Config* config, config::ErrorList errors) {
+  if (config == nullptr) return errors.status();
+  Result<ServerOptions> options = CheckedServerOptions(*config, errors);
+  errors.Add(options.status());
+  if (options.ok()) {
+    // The host name under which the cluster knows this node is in the data, so do not check it.
+    options->cluster.reset();
+    errors.Add(ConfigureTls(*config, *options));
+  }
+  errors.Add(CheckWriteAccess(*config));
+  return errors.status();
+}
+
 int CheckConfig(const config::CommandLine& line) {
-  const Result<std::unique_ptr<config::Config>> config = config::Config::Load(line);
-  if (!config.ok()) return Fail(config.status());
-  if (const Status s = CheckWriteAccess(**config); !s.ok()) return Fail(s);
-  if (const Status s = CheckedServerOptions(**config).status(); !s.ok()) return Fail(s);
-  for (const std::string& warning : (*config)->warnings()) std::printf("%s\n", warning.c_str());
+  config::ErrorList errors;
+  const auto config = config::Config::LoadDespiteErrors(line.file, line.overrides, &errors);
+  if (config != nullptr) {
+    for (const std::string& warning : config->warnings()) std::printf("%s\n", warning.c_str());
+    std::fflush(stdout);
+  }
+  if (const Status s = FindAllErrors(config.get(), errors); !s.ok()) return Fail(s);
   std::puts("the configuration is valid");
   return 0;
 }
@@ -200,9 +220,10 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   // Makes a write beyond `ulimit -f` return an error instead of killing the process.
   std::signal(SIGXFSZ, SIG_IGN);
 
-  Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
-  if (!loaded.ok()) return Fail(loaded.status());
-  config::Config& config = **loaded;
+  config::ErrorList errors;
+  const auto loaded = config::Config::LoadDespiteErrors(line.file, line.overrides, &errors);
+  if (!errors.empty()) return Fail(FindAllErrors(loaded.get(), errors));
+  config::Config& config = *loaded;
   Service service(config);
   if (const Status s = service.Detach(); !s.ok()) return Fail(s);
   if (const Status s = InitLog(config.Read(ServiceRows).log()); !s.ok()) return Fail(s);
@@ -212,7 +233,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 
   if (line.restore_from.empty()) WarnOfRedisFiles(config);
   Result<ServerOptions> checked = CheckedServerOptions(config);
-  if (!checked.ok()) return Fail(checked.status());
+  errors.Add(checked.status());
+  if (!checked.ok()) return Fail(FindAllErrors(&config, errors));
   ServerOptions& options = *checked;
   commands::Renames::SetLocal(options.renames);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);

@@ -88,7 +88,8 @@ namespace kiwi::server {
 
 void InstallTables() {
   commands::SetFamilySource(commands::AllFamilies);
-  config::SetFeatureOptions({.add_rows = AddFeatureOptions, .find_conflict = FindFeatureConflict});
+  config::SetFeatureOptions(
+      {.add_rows = AddFeatureOptions, .find_conflicts = FindFeatureConflicts});
 }
 
 }  // namespace kiwi::server

@@ -405,11 +405,14 @@ config::Rows MemberRows(MemberOptions& o) {
   };
 }
 
-std::optional<Conflict> FindConflict(const MemberOptions& o) {
+std::vector<Conflict> FindConflicts(const MemberOptions& o) {
+  std::vector<Conflict> conflicts;
   constexpr const char* kHostAllowed = "a numeric IPv4 or IPv6 address, or a host's name";
   if (!IsNumericAddress(o.bind) && !IsWildcardAddress(o.bind)) {
-    return Conflict{"raft.bind", "is not an IP address",
-                    "a numeric IPv4 or IPv6 address; * or ::* for all addresses"};
+    conflicts.push_back({"raft.bind", "is not an IP address",
+                         "a numeric IPv4 or IPv6 address; * or ::* for all addresses"});
+  } else if (auto conflict = FindSecretConflict(o)) {
+    conflicts.push_back(*std::move(conflict));
   }
   const std::pair<std::string_view, std::string> hosts[] = {
       {"raft.announce-host", o.announce_host},
@@ -419,18 +422,20 @@ std::optional<Conflict> FindConflict(const MemberOptions& o) {
       {"cluster-announce-client-ipv6", o.announce.client_ipv6}};
   for (const auto& [option, host] : hosts) {
     if (host.empty() || (IsHost(host) && !IsWildcardAddress(host))) continue;
-    return Conflict{option, "is not an address at which others can reach this node", kHostAllowed};
+    conflicts.push_back(
+        {option, "is not an address at which others can reach this node", kHostAllowed});
   }
-  if (auto conflict = FindPatternConflict(o)) return conflict;
-  if (auto conflict = FindMembersConflict(o)) return conflict;
-  if (auto conflict = FindJoinConflict(o)) return conflict;
-  if (AnnouncedHost(o).empty()) {
-    return Conflict{"raft.announce-host",
-                    "is needed because raft.bind means all addresses: name the one that clients "
-                    "and other nodes use",
-                    kHostAllowed, "raft.bind"};
+  for (const auto find : {FindPatternConflict, FindMembersConflict, FindJoinConflict}) {
+    if (auto conflict = find(o)) conflicts.push_back(*std::move(conflict));
   }
-  return FindSecretConflict(o);
+  if (ParseMembers(o.initial_members).ok() && AnnouncedHost(o).empty()) {
+    conflicts.push_back(
+        {"raft.announce-host",
+         "is needed because raft.bind means all addresses: name the one that clients "
+         "and other nodes use",
+         kHostAllowed, "raft.bind"});
+  }
+  return conflicts;
 }
 
 Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text) {

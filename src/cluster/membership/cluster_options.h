@@ -3,7 +3,6 @@
 
 #include <atomic>
 #include <cstddef>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -56,9 +55,9 @@ struct MemberOptions {
 };
 
 config::Rows MemberRows(MemberOptions& o);
-// Returns the first conflict among the options. All other functions that take MemberOptions require
+// Returns the conflicts among the options. All other functions that take MemberOptions require
 // conflict-free options.
-std::optional<config::Conflict> FindConflict(const MemberOptions& o);
+std::vector<config::Conflict> FindConflicts(const MemberOptions& o);
 
 // Parses a list like "1@host:port,2@[::1]:port". Returns kConfig, naming the malformed item.
 Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);

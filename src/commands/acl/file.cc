@@ -216,14 +216,17 @@ Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
   Result<AclUserTable> users =
       options.file.empty() ? Result<AclUserTable>(AclUserTable()) : ReadAclFile(options);
   if (!users.ok()) return refuse("aclfile", users.status().message());
+  config::ErrorList errors;
   for (const std::string& line : options.lines) {
     const size_t before = users->size();
-    const Status added = AddConfiguredUser(line, options.context, &*users);
-    if (!added.ok()) return refuse("user", added.message());
-    if (users->size() == before)
-      return refuse("user",
-                    "Duplicate user found. A user can only be defined once in config files");
+    if (const Status added = AddConfiguredUser(line, options.context, &*users); !added.ok()) {
+      errors.Add(refuse("user", added.message()));
+    } else if (users->size() == before) {
+      errors.Add(
+          refuse("user", "Duplicate user found. A user can only be defined once in config files"));
+    }
   }
+  KIWI_RETURN_IF_ERROR(errors.status());
   // Apply requirepass even if there is an aclfile. Redis ignores it in that case, which can leave
   // the server open to everybody.
   if (!options.password.empty())

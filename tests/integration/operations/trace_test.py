@@ -23,7 +23,7 @@ def test_levels_change_while_it_runs(node, client):
     assert re.search(r" trace raft: log written ", node.log.read_text())
     assert "command executed" not in node.log.read_text(), "another module keeps its level"
     reply = client.command("CONFIG", "SET", "log.levels", "raft=loud")
-    assert isinstance(reply, RespError) and "raft=loud must have the form module=level" in reply, reply
+    assert isinstance(reply, RespError) and "raft=loud names an unknown level" in reply, reply
     ok(client.command("CONFIG", "SET", "log.levels", ""))
     before = node.log.read_text().count("log written")
     ok(client.command("SET", "a", 3))

@@ -31,11 +31,19 @@ TEST(LogLevels, ModulesDifferFromTheRest) {
 }
 
 TEST(LogLevels, RefusesUnknownWords) {
-  for (const std::string word : {"raft", "raft=", "raft=loud", "rafts=debug", "=debug", "="}) {
+  constexpr const char* kForm = " must have the form module=level";
+  const std::pair<std::string, const char*> refused[] = {
+      {"raft", kForm},
+      {"raft=", kForm},
+      {"=debug", kForm},
+      {"=", kForm},
+      {"raft=loud", " names an unknown level"},
+      {"rafts=debug", " names an unknown module"}};
+  for (const auto& [word, why] : refused) {
     const std::vector<std::string> modules = {"net=debug", word};
     const Result<LogLevels> levels = ParseLogLevels("notice", modules);
     ASSERT_FALSE(levels.ok()) << word;
-    EXPECT_TRUE(levels.status().message().starts_with(word + " must have the form module=level"));
+    EXPECT_TRUE(levels.status().message().starts_with(word + why));
   }
 }
 

@@ -97,6 +97,12 @@ TEST(Config, UnknownNameGetsSuggestion) {
             "command line: --raft.fsnc: unknown option; did you mean \"raft.fsync\"?");
 }
 
+TEST(Config, ErrorCausesNoFurtherErrors) {
+  EXPECT_EQ(Refusal("[netwrok]\nport = 1\ntimeout = 1\n[raft]\nport = x\njoin = a:1\n"),
+            "k.conf:2: unknown section [netwrok]; did you mean \"network\"?\n"
+            "k.conf:5: [raft] port = x: must be an integer from 0 to 65535");
+}
+
 // Nodes with several initial members start with the keyspace's defaults. Other nodes start with the
 // configured values.
 TEST(Config, ReplicatedSettingsHaveOneDefault) {

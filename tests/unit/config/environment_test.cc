@@ -102,6 +102,15 @@ TEST_F(Variables, MisspelledOneCausesWarning) {
       ::testing::Contains(::testing::EndsWith("name=KIWI_REQUIRE_PASS nearest=KIWI_REQUIREPASS")));
 }
 
+TEST_F(Variables, UnknownOneCausesWarning) {
+  Export("KIWI_NOTHING_OF_THE_KIND", "hush");
+  Export("KIWI_RAFT_SNAPSHOT_ENTRIES", "1");
+  EXPECT_THAT(
+      ReadEnvironment().warnings,
+      ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),
+                               ::testing::EndsWith("nearest=KIWI_RAFT_CHECKPOINT_ENTRIES")}));
+}
+
 TEST_F(Variables, WarningDoesNotSuggestTheFileOfASecret) {
   Export("KIWI_NETWORK_REQUIREPASS", "hush");
   EXPECT_THAT(ReadEnvironment().warnings,

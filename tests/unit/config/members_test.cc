@@ -99,8 +99,7 @@ TEST(Members, ReachableRaftPortNeedsStrongSecret) {
   EXPECT_THAT(MembersRefusal(strong + " old", none), HasSubstr("guessed"));
   EXPECT_EQ(MembersRefusal("bind = 127.0.0.1\nsecret = s", none), "");
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\ninsecure = yes", none), "");
-  EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\nport = 0", none).find("other machines"),
-            std::string::npos);
+  EXPECT_EQ(MembersRefusal("bind = 10.0.0.1", {"raft.port", {"0"}}), "");
 }
 
 TEST(Members, ChecksOwnPorts) {
