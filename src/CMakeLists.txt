@@ -108,7 +108,7 @@ function(kiwi_embed_files target name)
 endfunction()
 
 # The libraries, in the order of README.md. Each links only libraries above it.
-kiwi_library(base HOT . COLD build host log process metrics/report scheduler/scaler
+kiwi_library(base HOT . COLD build health/ host log process metrics/report scheduler/scaler
              LIBRARIES deps::concurrentqueue deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::prometheus
                        deps::spdlog deps::xxhash Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")

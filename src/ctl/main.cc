@@ -650,11 +650,21 @@ class CommandLine {
   }
 
   void AddInspection() {
-    CLI::App* const status = Add(
-        &app_, "status", "Show the members, and whether the cluster is healthy, degraded or down",
-        [this] { return ShowStatus(connection_, only_own_shard_, &SystemClock()); });
+    CLI::App* const status =
+        Add(&app_, "status",
+            "Show the members, their conditions, and whether the cluster is healthy", [this] {
+              if (!await_settled_) return ShowStatus(connection_, only_own_shard_, &SystemClock());
+              // A replay grows with the data, so there is no limit unless the operator names one.
+              std::optional<int64_t> limit_ms;
+              if (app_.count("--timeout") != 0) limit_ms = connection_.timeout_ms;
+              return AwaitSettled(connection_, only_own_shard_, limit_ms, &SystemClock());
+            });
     status->footer(
-        "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.");
+        "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.\n"
+        "With --wait: 0 once another member may be restarted, 1 if --timeout is given and has "
+        "passed.");
+    status->add_flag("--wait", await_settled_,
+                     "Wait until every member serves and has applied the log");
     status->add_flag("--local", only_own_shard_, "Report only on the shard of --node");
 
     CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
@@ -1097,6 +1107,7 @@ class CommandLine {
   bool yes_ = false;
   bool version_ = false;
   bool only_own_shard_ = false;
+  bool await_settled_ = false;
   std::string shard_node_;
   std::vector<std::string> shard_nodes_;
   bool no_rebalance_ = false;

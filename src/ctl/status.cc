@@ -3,14 +3,18 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cstdint>
 #include <future>
+#include <map>
 #include <nlohmann/json.hpp>
+#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/log.h"
 #include "base/trace.h"
+#include "ctl/findings.h"
 #include "ctl/member.h"
 #include "ctl/output.h"
 #include "ctl/shards/resharding.h"
@@ -21,9 +25,6 @@ namespace kiwi::ctl {
 
 namespace {
 
-constexpr char kWarningsField[] = "warnings";
-constexpr char kFaultField[] = "fault";
-constexpr int64_t kLateMs = 5000;  // A member that is silent or lags this long counts as missing.
 constexpr int64_t kMemberTimeoutMs = 3000;  // A server may delay a login by a second.
 
 // Returns the text of a value, or a dash if it is empty or -1, which means unknown.
@@ -55,127 +56,112 @@ Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& opt
   return status;
 }
 
-bool IsReachable(const Value& member) {
-  return member["connected"].text == "yes" && member["last_contact_ms"].number() < kLateMs;
-}
-
 const char* LinkCell(const Value& member) {
   if (!member.list) return "-";
   return IsReachable(member) ? "connected" : "down";
 }
 
-// Returns why the node that sent this RAFT.STATUS is not serving or has a storage error, or an
-// empty string if it is healthy.
-std::string NodeFault(const Value& status) {
-  const std::string node = "node " + status["node_id"].text;
-  if (status["state"].text != "serving") return node + " is " + status["write_fault"].text;
-  const std::string& error = status["storage_error"].text;
-  return error.empty() ? "" : node + " has a storage error: " + error;
-}
+// The replies to RAFT.STATUS of one Raft group.
+struct GroupStatus {
+  Value status;  // Of the leader, or of another member if there is none. Empty if no node answers.
+  std::map<std::string, Value> members;  // Of the other nodes, by node id.
+  std::vector<Finding> findings;         // The problems that only kiwi-ctl can see.
 
-// Asks each member for its warnings and faults, which the leader does not know, and adds them to
-// the member's entry in `status`.
-void AskMembers(const ClusterClientOptions& options, Value* status) {
-  struct Answer {
-    std::string warnings;
-    std::string fault;
-  };
-  const Value& own = *status;
-  const auto ask = [&](const Value& member) -> Answer {
-    if (member["id"].text == own["node_id"].text) return {.warnings = own[kWarningsField].text};
-    const Member other = ListedMember(member, own);
-    if (other.address.port == 0 || !IsReachable(member)) return {};
-    const Result<MemberConnection> asked =
-        ConnectToMember(other, options.connect, kMemberTimeoutMs);
-    if (asked.ok()) return {asked->proof[kWarningsField].text, NodeFault(asked->proof)};
-    return {.warnings = "cannot fetch its warnings: " + std::string(asked.status().message())};
-  };
-  const auto name = std::ranges::find(status->items, "members", &Value::text);
-  if (status->items.end() - name < 2) return;
-  std::vector<Value>& members = name[1].items;
-  std::vector<std::future<Answer>> answers;
-  answers.reserve(members.size());
-  for (const Value& member : members)
-    answers.push_back(std::async(std::launch::async, ask, member));
-  for (size_t i = 0; i < members.size(); ++i) {
-    const Answer answer = answers[i].get();
-    members[i].items.insert(members[i].items.end(), {{.text = kWarningsField},
-                                                     {.text = answer.warnings},
-                                                     {.text = kFaultField},
-                                                     {.text = answer.fault}});
+  void AddTo(const std::string& shard, Findings* all) const {
+    for (Finding finding : findings) {
+      finding.shard = shard;
+      all->Add(std::move(finding));
+    }
+    if (status.list) all->AddGroup(shard, status, members);
   }
-}
+  // Prefers the member's own figure to the leader's, which may be half a second old.
+  std::string AppliedCell(const Value& member) const {
+    if (member["id"].text == status["node_id"].text) return Cell(status["applied_index"]);
+    const auto asked = members.find(member["id"].text);
+    return Cell(asked != members.end() ? asked->second["applied_index"] : member["applied"]);
+  }
+};
 
-// Returns a line for each snapshot transfer, storage error and member with warnings.
-std::vector<std::string> DescribeConditions(const Value& status) {
-  std::vector<std::string> lines;
-  for (const Value& snapshot : status["snapshots"].items) {
-    lines.push_back(DescribeSnapshot(snapshot));
+// Asks the other members that `status` lists, because each node knows only its own conditions.
+GroupStatus AskMembers(const ClusterClientOptions& options, Value status) {
+  GroupStatus group{.status = std::move(status)};
+  std::map<std::string, std::future<Result<MemberConnection>>> answers;
+  for (const Value& member : group.status["members"].items) {
+    const Member other = ListedMember(member, group.status);
+    if (member["id"].text == group.status["node_id"].text || other.address.port == 0 ||
+        !IsReachable(member))
+      continue;
+    answers[member["id"].text] =
+        std::async(std::launch::async, ConnectToMember, other, options.connect, kMemberTimeoutMs);
   }
-  if (const std::string& error = status["storage_error"].text; !error.empty()) {
-    lines.push_back("storage error: " + error);
-  }
-  for (const Value& member : status["members"].items) {
-    if (const std::string& warnings = member[kWarningsField].text; !warnings.empty())
-      lines.push_back("warning of node " + member["id"].text + ": " + warnings);
-  }
-  return lines;
-}
-
-}  // namespace
-
-std::string WriteFault(const Value& status) {
-  const std::string node = "node " + status["node_id"].text;
-  if (status["state"].text == "serving" && status["leader_id"].text == "0") {
-    return "no leader is known to " + node +
-           ": writes wait until a quorum of the members can elect one";
-  }
-  const std::string& fault = status["write_fault"].text;
-  return fault.empty() ? "" : node + " cannot commit writes: " + fault;
-}
-
-std::vector<std::string> FindDegradations(const Value& status) {
-  std::vector<std::string> reasons;
-  int64_t voters = 0;
-  for (const Value& member : status["members"].items) {
-    const std::string node = "node " + member["id"].text;
-    if (member["role"].text != "learner") ++voters;
-    if (!IsReachable(member)) {
-      reasons.push_back(
-          fmt::format("{} is down, or cut off from node {}", node, status["node_id"].text));
-    } else if (!member[kFaultField].text.empty()) {
-      reasons.push_back(member[kFaultField].text);
-    } else if (member["state"].text == "snapshot") {
-      reasons.push_back(node + " is catching up from a snapshot");
-    } else if (const int64_t lag_ms = member["lag_ms"].number(); lag_ms >= kLateMs) {
-      reasons.push_back(fmt::format("{} lags by {} s", node, lag_ms / 1000));
+  for (auto& [id, answer] : answers) {
+    if (Result<MemberConnection> asked = answer.get(); asked.ok()) {
+      group.members[id] = std::move(asked->proof);
+    } else {
+      group.findings.push_back(
+          {.name = "not-asked",
+           .message = "cannot fetch its conditions: " + std::string(asked.status().message()),
+           .remedy = "run kiwi-ctl where the client addresses of all members can be reached",
+           .nodes = {id}});
     }
   }
-  if (const int64_t wanted = status["replication_factor"].number(); voters < wanted)
-    reasons.push_back(
-        fmt::format("only {} nodes vote, and raft.replication-factor is {}", voters, wanted));
-  return reasons;
+  return group;
 }
 
-std::string DescribeCluster(const Value& status) {
+// Also asks the node given with --node, which the leader may not list, for example after its
+// removal.
+void AskNamedNode(const ClusterClientOptions& options, GroupStatus* group) {
+  if (options.nodes.size() != 1) return;
+  Result<Value> own =
+      AskNodeStatus(options.nodes.front(), options, std::min(options.timeout_ms, kMemberTimeoutMs));
+  if (own.ok()) group->members.try_emplace((*own)["node_id"].text, std::move(*own));
+}
+
+Finding Outage(std::string name, std::string message, std::string remedy) {
+  return {std::move(name), health::Severity::kUnavailable, std::move(message), std::move(remedy)};
+}
+
+// A node reports no condition during an election. But `status` has waited for a leader already, so
+// the lack of one is an outage. If the leader only cannot be reached from here, the follower that
+// has answered stands in for it, because its conditions cover the leader's writes.
+void CheckLeaderKnown(GroupStatus* group) {
+  if (group->status["leader_id"].text != "0" || !WriteFault(group->status).empty()) return;
+  group->findings.push_back(Outage("no-leader", "no leader is known", "run kiwi-ctl status again"));
+}
+
+std::string DescribeGroup(const GroupStatus& group) {
+  const Value& status = group.status;
   const std::string leader = status["leader_id"].text;
   std::string text = "cluster " + status["cluster_id"].text + ", generation " +
                      status["generation"].text + ", term " + status["term"].text + ", " +
                      (leader == "0" ? "no leader" : "leader " + leader) + ", committed " +
                      status["commit_index"].text + "; seen by node " + status["node_id"].text +
                      "\n";
-  std::vector<TableRow> rows = {
-      {"node", "role", "raft", "clients", "link", "state", "match", "lag", "lag ms", "contact ms"}};
+  std::vector<TableRow> rows = {{"node", "role", "raft", "clients", "link", "state", "match",
+                                 "applied", "lag", "lag ms", "contact ms"}};
   for (const Value& member : status["members"].items) {
     rows.push_back({member["id"].text, member["role"].text, Cell(member["address"]),
                     Cell(member["client_address"]), LinkCell(member), Cell(member["state"]),
-                    Cell(member["match"]), Cell(member["lag_entries"]), Cell(member["lag_ms"]),
-                    Cell(member["last_contact_ms"])});
+                    Cell(member["match"]), group.AppliedCell(member), Cell(member["lag_entries"]),
+                    Cell(member["lag_ms"]), Cell(member["last_contact_ms"])});
   }
   text += Table(rows);
-  for (const std::string& line : DescribeConditions(status)) text += line + "\n";
+  for (const Value& snapshot : status["snapshots"].items) text += DescribeSnapshot(snapshot) + "\n";
   return text;
 }
+
+}  // namespace
+
+std::string WriteFault(const Value& status) {
+  const std::vector<Finding> conditions = ConditionsOf(status);
+  if (conditions.empty() || conditions.front().severity != health::Severity::kUnavailable)
+    return {};
+  const Finding& first = conditions.front();
+  return fmt::format("node {} cannot commit writes: {}: {}", status["node_id"].text, first.name,
+                     first.message);
+}
+
+std::string DescribeCluster(const Value& status) { return DescribeGroup({.status = status}); }
 
 // --- all shards ---
 
@@ -200,22 +186,6 @@ std::string NameOfOwner(const Topology& topology, const std::string& node_name) 
   return "node " + node_name;
 }
 
-// Returns why the node that sent this RAFT.STATUS is not serving as part of the cluster
-// `cluster_id`, or an empty string if it is.
-std::string ServiceFault(const Value& raft, const std::string& cluster_id) {
-  const std::string& state = raft["state"].text;
-  // Version 0.9 reports an uninitialized node as "blank".
-  const bool uninitialized = state == "uninitialized" || state == "blank";
-  if (!uninitialized && raft["cluster_id"].text != cluster_id)
-    return "another cluster answers at its address";
-  return state == "serving" ? WriteFault(raft) : "it is " + state + "; see kiwi-ctl recover";
-}
-
-struct Findings {
-  std::vector<std::string> outages;  // Problems that keep some writes from committing.
-  std::vector<std::string> degradations;
-};
-
 // The state of all shards at one moment.
 class Overview {
  public:
@@ -226,16 +196,18 @@ class Overview {
   std::string Text() const;
   Json ToJson() const;
   Findings Judge() const;
+  // Calls AskNamedNode for the shard that has reported the topology.
+  void AddNamedNode(const ClusterClientOptions& options);
 
  private:
   struct Report {
-    Value raft;                     // RAFT.STATUS; empty if no node has answered.
-    std::string fault;              // Why the shard cannot commit writes.
+    GroupStatus group;
     std::vector<Value> migrations;  // The shard's outgoing slot migrations that are still running.
 
-    const char* Health() const {
-      if (!fault.empty()) return "down";
-      return FindDegradations(raft).empty() ? "ok" : "degraded";
+    std::string_view Health() const {
+      Findings findings;
+      group.AddTo("", &findings);
+      return findings.exit_code() == 0 ? "ok" : findings.verdict();
     }
   };
 
@@ -263,7 +235,7 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
   Overview overview;
   for (std::future<Report>& report : reports) overview.reports_.push_back(report.get());
 
-  if (overview.reports_.front().raft["role"].text == "leader") {
+  if (overview.reports_.front().group.status["role"].text == "leader") {
     const Result<Value> health = ClusterClient(OptionsFor(topology.shards.front(), brief), clock)
                                      .SendToLeader({"SHARD", "HEALTH"});
     if (health.ok() && !health->error) {
@@ -281,36 +253,46 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
 Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::string& cluster_id,
                                Clock* clock) {
   const Result<Value> raft = ClusterClient(shard, clock).Status(/*any=*/true);
-  if (!raft.ok()) return {.fault = std::string(raft.status().message())};
-  Report report{.raft = *raft, .fault = ServiceFault(*raft, cluster_id)};
-  AskMembers(shard, &report.raft);
-  if ((*raft)["role"].text != "leader") {
-    if (report.fault.empty()) report.fault = "its leader cannot be reached from here";
-    return report;
+  if (!raft.ok()) {
+    return {.group = {.findings = {Outage("unreachable", std::string(raft.status().message()),
+                                          "start its members, or repair the network to them")}}};
   }
+  // An uninitialized node belongs to no cluster, and its own condition says what to do.
+  if (const std::string& id = (*raft)["cluster_id"].text; id != cluster_id && id != "0") {
+    return {.group = {.findings = {Outage("wrong-cluster", "another cluster answers at its address",
+                                          "stop that node, and start the shard's own members")}}};
+  }
+  Report report{.group = AskMembers(shard, *raft)};
+  CheckLeaderKnown(&report.group);
+  if ((*raft)["role"].text != "leader") return report;
   const Result<Value> migrations =
       ClusterClient(shard, clock).SendToLeader({"CLUSTER", "GETSLOTMIGRATIONS"});
   if (migrations.ok()) report.migrations = RunningExports(*migrations);
   return report;
 }
 
+void Overview::AddNamedNode(const ClusterClientOptions& options) {
+  const auto own = std::ranges::find(topology_.shards, topology_.own, &Shard::id);
+  if (own != topology_.shards.end())
+    AskNamedNode(options, &reports_[static_cast<size_t>(own - topology_.shards.begin())].group);
+}
+
 Findings Overview::Judge() const {
-  std::vector<std::string> faults;
-  std::vector<std::string> degradations;
+  Findings findings;
   shards::SlotSet unowned = shards::SlotSet::All();
   for (size_t i = 0; i < reports_.size(); ++i) {
-    const Shard& shard = topology_.shards[i];
-    unowned = unowned - shard.slots;
-    if (!reports_[i].fault.empty()) faults.push_back(shard.Label() + ": " + reports_[i].fault);
-    for (const std::string& reason : FindDegradations(reports_[i].raft))
-      degradations.push_back(shard.Label() + ": " + reason);
+    unowned = unowned - topology_.shards[i].slots;
+    reports_[i].group.AddTo(topology_.shards[i].Label(), &findings);
   }
-  if (!unowned.empty()) faults.push_back("no shard owns the slots " + DescribeSlots(unowned));
+  if (!unowned.empty()) {
+    findings.Add(Outage("slots-unowned", "no shard owns the slots " + DescribeSlots(unowned),
+                        "if this lasts, run kiwi-ctl recover to see the options"));
+  }
   if (topology_.Find(topology_.own) == nullptr) {
-    faults.push_back(
-        fmt::format("shard {} was removed: name a node of another one with --node", topology_.own));
+    findings.Add(Outage("shard-removed", fmt::format("shard {} was removed", topology_.own),
+                        "name a node of another shard with --node"));
   }
-  return {std::move(faults), std::move(degradations)};
+  return findings;
 }
 
 Value Overview::HealthOf(const Shard& shard, const ShardNode& node) const {
@@ -326,8 +308,9 @@ std::string Overview::ShardTable() const {
   std::vector<TableRow> rows = {{"shard", "state", "slots", "keys", "size", "ranges"}};
   for (size_t i = 0; i < reports_.size(); ++i) {
     const Shard& shard = topology_.shards[i];
-    const bool draining = shard.draining && reports_[i].fault.empty();
-    rows.push_back({std::to_string(shard.id), draining ? "draining" : reports_[i].Health(),
+    const bool draining = shard.draining && reports_[i].Health() != "down";
+    rows.push_back({std::to_string(shard.id),
+                    std::string(draining ? "draining" : reports_[i].Health()),
                     std::to_string(shard.slots.size()), std::to_string(shard.keys),
                     DescribeSize(shard.bytes), DescribeSlots(shard.slots)});
   }
@@ -335,17 +318,17 @@ std::string Overview::ShardTable() const {
 }
 
 std::string Overview::NodeTable() const {
-  std::vector<TableRow> rows = {
-      {"shard", "node", "role", "raft", "clients", "link", "state", "lag", "health", "reason"}};
+  std::vector<TableRow> rows = {{"shard", "node", "role", "raft", "clients", "link", "state",
+                                 "applied", "lag", "health", "reason"}};
   for (size_t i = 0; i < reports_.size(); ++i) {
     const Shard& shard = topology_.shards[i];
     for (const ShardNode& node : shard.nodes) {
-      const Value member = MemberOf(reports_[i].raft, node);
+      const Value member = MemberOf(reports_[i].group.status, node);
       const Value health = HealthOf(shard, node);
       rows.push_back({std::to_string(shard.id), std::to_string(node.id), Cell(member["role"]),
                       node.raft_address, node.address.ToString(), LinkCell(member),
-                      Cell(member["state"]), Cell(member["lag_entries"]), Cell(health["score"]),
-                      health["reason"].text});
+                      Cell(member["state"]), reports_[i].group.AppliedCell(member),
+                      Cell(member["lag_entries"]), Cell(health["score"]), health["reason"].text});
     }
   }
   return Table(rows);
@@ -362,9 +345,8 @@ std::string Overview::Activities() const {
                           NameOfOwner(topology_, migration["target_node"].text),
                           migration["state"].text);
     }
-    for (const std::string& line : DescribeConditions(reports_[i].raft)) {
-      text += fmt::format("{}: {}\n", label, line);
-    }
+    for (const Value& snapshot : reports_[i].group.status["snapshots"].items)
+      text += fmt::format("{}: {}\n", label, DescribeSnapshot(snapshot));
   }
   if (!health_error_.empty()) text += "no health scores: " + health_error_ + "\n";
   return text;
@@ -397,15 +379,13 @@ Json Overview::ToJson() const {
                       {"keys", shard.keys},
                       {"bytes", shard.bytes},
                       {"state", reports_[i].Health()},
-                      {"fault", reports_[i].fault},
-                      {"raft", JsonOfMap(reports_[i].raft)},
+                      {"raft", JsonOfMap(reports_[i].group.status)},
                       {"health", std::move(health)},
                       {"migrations", std::move(migrations)}});
   }
   return {{"cluster_id", topology_.cluster_id},
           {"shard", topology_.own},
           {"balancing", topology_.balancing},
-
           {"shards", std::move(shards)}};
 }
 
@@ -422,28 +402,56 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
   return {};
 }
 
-// Checks the node given with --node, and adds any fault to `findings`. The leader's status is not
-// enough, because it may not list that node, for example after its removal.
-void JudgeNamedNode(const ClusterClientOptions& options, Findings* findings) {
-  if (options.nodes.size() != 1) return;
-  const Result<Value> own =
-      AskNodeStatus(options.nodes.front(), options, std::min(options.timeout_ms, kMemberTimeoutMs));
-  if (!own.ok() || (*own)["state"].text == "serving") return;
-  const std::string fault = NodeFault(*own);
-  if (std::ranges::count(findings->degradations, fault) == 0 &&
-      std::ranges::count(findings->outages, WriteFault(*own)) == 0)
-    findings->degradations.push_back(fault);
+// Everything that `status` prints.
+struct Survey {
+  std::string text;
+  Json fields;
+  Findings findings;
+};
+
+Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock* clock) {
+  Result<Value> status = ClusterClient(options, clock).Status(/*any=*/true);
+  if (status.status().code() == StatusCode::kInvalidArgument) return status.status();
+  if (!status.ok())
+    return status.status().WithContext("the cluster is down, or cannot be reached from here");
+  // Ask the leader for the topology first, because another node's view may be stale, or empty while
+  // it is loading.
+  std::vector<Address> nodes = options.nodes;
+  const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
+  if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
+  Topology topology = local ? Topology() : TopologyOrWarning(nodes, options);
+  if (topology.sharded()) {
+    Overview overview = Overview::Collect(std::move(topology), options, clock);
+    overview.AddNamedNode(options);
+    return Survey{overview.Text(), overview.ToJson(), overview.Judge()};
+  }
+
+  GroupStatus group = AskMembers(options, std::move(*status));
+  AskNamedNode(options, &group);
+  CheckLeaderKnown(&group);
+  if (!local && group.status["sharded"].text == "yes" && WriteFault(group.status).empty()) {
+    group.findings.push_back(Outage("shards-unknown",
+                                    "this is only one shard, so the cluster's health is unknown",
+                                    "use --local to check only this shard"));
+  }
+  Survey survey{DescribeGroup(group), JsonOfMap(group.status)};
+  group.AddTo("", &survey.findings);
+  return survey;
 }
 
-// Prints the health and its reasons, and returns the exit code.
-int Conclude(const Findings& findings) {
-  std::vector<std::string> faults = findings.outages;
-  faults.insert(faults.end(), findings.degradations.begin(), findings.degradations.end());
-  const bool down = !findings.outages.empty();
-  const char* const health = down ? "down" : faults.empty() ? "healthy" : "degraded";
-  Print(fmt::format("the cluster is {}\n", health), {{"health", health}, {"faults", faults}});
-  for (const std::string& fault : faults) PrintNote(fault);
-  return down ? kExitFailed : faults.empty() ? 0 : kExitDegraded;
+// Prints the survey, and returns its exit code.
+int Conclude(Result<Survey>& survey, Clock* clock) {
+  if (!survey.ok()) {
+    if (survey.status().code() != StatusCode::kInvalidArgument) Report({{"health", "down"}});
+    return ExitCode(survey.status());
+  }
+  const Findings& findings = survey->findings;
+  survey->fields["health"] = findings.verdict();
+  survey->fields["conditions"] = findings.ToJson();
+  Print(fmt::format("{}{}the cluster is {}\n", survey->text, findings.Text(clock->WallMs()),
+                    findings.verdict()),
+        survey->fields);
+  return findings.exit_code();
 }
 
 }  // namespace
@@ -453,39 +461,31 @@ std::string DescribeShards(Topology topology, const ClusterClientOptions& option
 }
 
 int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
-  Result<Value> status = ClusterClient(options, clock).Status(/*any=*/true);
-  if (status.status().code() == StatusCode::kInvalidArgument) return ExitCode(status.status());
-  if (!status.ok()) {
-    Report({{"health", "down"}});
-    return ExitCode(
-        status.status().WithContext("the cluster is down, or cannot be reached from here"));
-  }
-  // Ask the leader for the topology first, because another node's view may be stale, or empty while
-  // it is loading.
-  std::vector<Address> nodes = options.nodes;
-  const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
-  if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
-  Topology topology = local ? Topology() : TopologyOrWarning(nodes, options);
+  Result<Survey> survey = TakeSurvey(options, local, clock);
+  return Conclude(survey, clock);
+}
 
-  Findings findings;
-  if (topology.sharded()) {
-    const Overview overview = Overview::Collect(std::move(topology), options, clock);
-    Print(overview.Text(), overview.ToJson());
-    findings = overview.Judge();
-  } else {
-    AskMembers(options, &*status);
-    Print(DescribeCluster(*status), JsonOfMap(*status));
-    findings.degradations = FindDegradations(*status);
-    if (std::string fault = WriteFault(*status); !fault.empty()) {
-      findings.outages.push_back(std::move(fault));
-    } else if (!local && (*status)["sharded"].text == "yes") {
-      return Fail(
-          "this is only one shard, so the cluster's health is unknown; use --local to check only "
-          "this shard");
+int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<int64_t> limit_ms,
+                 Clock* clock) {
+  constexpr std::chrono::milliseconds kPause{200};
+  constexpr int64_t kNoteIntervalMs = 5000;
+  const int64_t began_ms = clock->MonotonicNs() / 1'000'000;
+  int64_t next_note_ms = 1000;
+  std::map<std::string, int64_t> commits;
+  for (;; std::this_thread::sleep_for(kPause)) {
+    Result<Survey> survey = TakeSurvey(options, local, clock);
+    if (survey.status().code() == StatusCode::kInvalidArgument) return Conclude(survey, clock);
+    const std::string reason =
+        survey.ok() ? survey->findings.Unsettled(&commits) : std::string(survey.status().message());
+    const int64_t waited_ms = clock->MonotonicNs() / 1'000'000 - began_ms;
+    if (reason.empty() || (limit_ms && waited_ms >= *limit_ms)) {
+      Conclude(survey, clock);
+      return reason.empty() ? 0 : Fail("the time is up while waiting for " + reason);
     }
+    if (waited_ms < next_note_ms) continue;
+    PrintNote("waiting for " + reason);
+    next_note_ms = waited_ms + kNoteIntervalMs;
   }
-  JudgeNamedNode(options, &findings);
-  return Conclude(findings);
 }
 
 // --- traces ---

@@ -2,8 +2,9 @@
 // cluster report.
 #pragma once
 
+#include <cstdint>
+#include <optional>
 #include <string>
-#include <vector>
 
 #include "base/clock.h"
 #include "base/status.h"
@@ -14,21 +15,24 @@ namespace kiwi::ctl {
 
 // Shows all shards, or with `local` only the shard of `options.nodes`. Returns the exit code:
 // - 0 if the cluster is healthy;
-// - kExitDegraded if all writes can commit, but a member is missing, lags or refuses clients;
+// - kExitDegraded if all writes can commit, but a node has a condition that is worse than a
+// warning;
 // - kExitFailed if some writes cannot commit, or no node answers.
 int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
+// Waits until every member serves and has applied the log, then shows the status and returns 0.
+// Returns kExitFailed after `limit_ms`, if given, or at a permanent error such as a wrong password.
+int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<int64_t> limit_ms,
+                 Clock* clock);
 
 // Shows the log lines of a traced request as a tree, with a branch for each node of any shard.
 // Nodes that do not answer are named on standard error. Fails if no node answers, or none has
 // lines.
 Status ShowTrace(const ClusterClientOptions& options, const std::string& id);
 
-// WriteFault, FindDegradations and DescribeCluster take a reply to RAFT.STATUS.
+// WriteFault and DescribeCluster take a reply to RAFT.STATUS.
 
-// Returns why the cluster cannot commit writes, or an empty string.
+// Returns why the node cannot commit writes, or an empty string.
 std::string WriteFault(const Value& status);
-// Returns a sentence for each reason why the cluster has less redundancy than it should.
-std::vector<std::string> FindDegradations(const Value& status);
 // Formats the members as a table.
 std::string DescribeCluster(const Value& status);
 

@@ -189,7 +189,7 @@ MetricsService::MetricsService(const MetricsOptions& options, const Sources& sou
                                              {"/metrics/storage", scrape(metrics::kPageStorage)},
                                              {"/metrics/shard", scrape(metrics::kPageShard)},
                                              {"/health", [this] { return Health(); }}};
-  for (auto& probe : ProbeRoutes([this] { return sources_.health->IsReady(); })) {
+  for (auto& probe : ProbeRoutes([this] { return sources_.health->Current().ready(); })) {
     routes.push_back(std::move(probe));
   }
   for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
@@ -235,9 +235,11 @@ Status MetricsService::SetCredentials(Credentials credentials) {
 }
 
 HttpAnswer MetricsService::Health() const {
-  const std::string fault = sources_.health->FindFault();
-  if (fault.empty()) return {.body = "ok\n"};
-  return {.status = 503, .body = fault + "\n"};
+  const health::Conditions conditions = sources_.health->Current();
+  const bool available = conditions.Find(health::Severity::kUnavailable) == nullptr;
+  std::string body = available ? "ok\n" : "";
+  for (const health::Condition& condition : conditions.active) body += condition.ToString() + "\n";
+  return {.status = available ? 200 : 503, .body = std::move(body)};
 }
 
 int64_t MetricsService::NsUntilSample() const {
@@ -301,7 +303,10 @@ Status LoadingEndpoint::Start(const MetricsOptions& options,
                               std::shared_ptr<const tls::Store> certificates) {
   if (options.http.port == 0) return {};
   std::vector<HttpEndpoint::Route> routes = ProbeRoutes([] { return false; });
-  const auto loading = [] { return HttpAnswer{.status = 503, .body = "loading the data\n"}; };
+  const auto loading = [] {
+    return HttpAnswer{.status = 503,
+                      .body = "loading: this node is reading its checkpoint and its log\n"};
+  };
   for (const char* path : {"/health", "/metrics"}) routes.push_back({path, loading});
   for (auto& file : StatusPageRoutes(loading)) routes.push_back(std::move(file));
   http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), &SystemClock());

@@ -38,6 +38,32 @@ identity::Condition ClientGate::condition() const {
   return *std::ranges::max_element(conditions_, {}, &identity::Condition::state);
 }
 
+void ClientGate::SetLoading(std::string progress) {
+  MutexLock lock(mu_);
+  loading_ = !progress.empty();
+  // Keep the last text for a thread that has just seen the gate closed.
+  if (loading_) progress_ = std::move(progress);
+}
+
+std::string ClientGate::Error() const {
+  const identity::Condition now = condition();
+  if (now.state != identity::State::kServing) return "LOADING " + now.ToString();
+  MutexLock lock(mu_);
+  return "LOADING Kiwi is loading the dataset in memory: " + progress_;
+}
+
+void ClientGate::SetReadFault(std::string reason) {
+  MutexLock lock(mu_);
+  reads_fail_ = !reason.empty();
+  read_fault_ = std::move(reason);
+}
+
+std::string ClientGate::PingError() const {
+  if (!reads_fail_.load(std::memory_order_relaxed)) return {};
+  MutexLock lock(mu_);
+  return read_fault_.empty() ? "" : "LOADING " + read_fault_;
+}
+
 // --- cluster mode ---
 
 using Wait = Placement::Wait;
@@ -383,6 +409,10 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     if (gate_->needs_operator()) session.CloseAfterReply();
     return reject(gate_->Error());
   }
+  if (command.Is(Special::kPing) && !session.in_transaction()) {
+    if (const std::string error = gate_->PingError(); !error.empty() && !MayReadStale(session))
+      return reject(error);
+  }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
   if (redirect_ != nullptr) {
     if (const std::optional<Step> step = Place(batch, request)) return step;
@@ -538,12 +568,16 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   // This read proposed deleting expired keys, and the proposal was lost. Retrying it needs a
   // leader, so wait for one even if the connection accepts stale data.
   if (request.expiry_failures > 0) return false;
-  const commands::ReadConsistency wanted = batch.session().consistency();
-  const bool allowed = wanted.level == commands::ReadLevel::kAny ||
-                       (wanted.level == commands::ReadLevel::kBounded &&
-                        node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
+  const bool allowed = MayReadStale(batch.session());
   if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
   return allowed;
+}
+
+bool Admission::MayReadStale(const SessionState& session) const {
+  const commands::ReadConsistency wanted = session.consistency();
+  return wanted.level == commands::ReadLevel::kAny ||
+         (wanted.level == commands::ReadLevel::kBounded &&
+          node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {

@@ -27,10 +27,10 @@ namespace kiwi::request {
 
 // --- the state of the node ---
 //
-// ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis,
-// commands that need no data, such as INFO and RAFT.STATUS, still pass. These are the commands with
-// the flag `loading`, or on a fenced node those with the flag `stale`. The Authorizer may still
-// refuse them.
+// ClientGate refuses commands while the node is not serving (raft/identity/view.h) or is loading.
+// As in Redis, commands that need no data, such as INFO and RAFT.STATUS, still pass. These are the
+// commands with the flag `loading`, or on a fenced node those with the flag `stale`. The Authorizer
+// may still refuse them.
 
 // The class is thread-safe.
 class ClientGate {
@@ -44,7 +44,11 @@ class ClientGate {
   // Returns the most severe condition of all sources.
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
-  bool open() const { return state() == identity::State::kServing; }
+  // Closes the gate while the node replays its log or installs a snapshot. `progress` is for
+  // clients to read; an empty string ends the loading.
+  void SetLoading(std::string progress) KIWI_EXCLUDES(mu_);
+  bool loading() const { return loading_.load(std::memory_order_relaxed); }
+  bool open() const { return state() == identity::State::kServing && !loading(); }
   bool fenced() const { return state() == identity::State::kFenced; }
   // Returns true once this shard has checked in with the cluster, that is, when the source kShard
   // is not closing the gate. Before the check-in, the whole shard may be an outdated copy that
@@ -58,7 +62,12 @@ class ClientGate {
     return !command.Is(fenced() ? commands::kStale : commands::kLoading);
   }
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
-  std::string Error() const { return "LOADING " + condition().ToString(); }
+  std::string Error() const KIWI_EXCLUDES(mu_);
+  // Sets the reason why linearizable reads fail although the gate is open, or "" if they work.
+  // Reads find that out for themselves, so only PING asks.
+  void SetReadFault(std::string reason) KIWI_EXCLUDES(mu_);
+  // Returns the error reply for PING, or an empty string. Takes no lock while reads work.
+  std::string PingError() const KIWI_EXCLUDES(mu_);
   // Returns true if a connection must be closed now, because it was opened before this node was
   // fenced. Such connections stay open for kFarewellMs after the fencing, so that their clients can
   // receive the error. Both arguments are monotonic times.
@@ -71,10 +80,14 @@ class ClientGate {
   static constexpr int64_t kFarewellMs = 3000;
 
   std::atomic<identity::State> state_{identity::State::kServing};
+  std::atomic<bool> loading_{false};
+  std::atomic<bool> reads_fail_{false};
   std::atomic<bool> checked_in_{true};
   std::atomic<int64_t> fenced_ms_{0};
   mutable Mutex mu_;
   std::array<identity::Condition, kSources> conditions_ KIWI_GUARDED_BY(mu_);
+  std::string progress_ KIWI_GUARDED_BY(mu_);
+  std::string read_fault_ KIWI_GUARDED_BY(mu_);
 };
 
 // --- cluster mode ---
@@ -274,6 +287,7 @@ class Admission {
   void RefuseWrites(NoWrites why, bool on) {
     on ? no_writes_.fetch_or(why) : no_writes_.fetch_and(static_cast<uint8_t>(~why));
   }
+  bool refuses_writes(NoWrites why) const { return (no_writes_.load() & why) != 0; }
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
@@ -283,6 +297,8 @@ class Admission {
   bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch, Request& request);
   bool IsFreshEnough(Batch& batch, const Request& request) const;
+  // Returns true if the connection accepts this node's data without a proof that they are current.
+  bool MayReadStale(const SessionState& session) const;
 
   raft::Node* const node_;
   Authorizer* const authorizer_;

@@ -152,7 +152,6 @@ void RequestPath::AddStats(const net::LoopPool& loops, metrics::Report& out) {
     AddBackpressureStats(backpressure, loops, now_ns, rows);
     AddBreakerStats(breaker.Status(now_ns), rows);
   }
-  metrics::Rows(out, metrics::kInfoPersistence).Field("loading", !gate.open() && !gate.fenced());
 
   const metrics::Rows limit(out, metrics::kInfoMemory | metrics::kPageRuntime);
   limit.Bytes("maxmemory", memory.limit_bytes());

@@ -30,6 +30,7 @@
 #include "request/request_path.h"
 #include "request/stats.h"
 #include "server/acceptor.h"
+#include "server/conditions.h"
 #include "server/cron.h"
 #include "server/debug.h"
 #include "server/faults.h"
@@ -115,6 +116,7 @@ struct Components {
   memory::Defragmenter defragmenter;
   memory::ClientEvictor client_evictor;
   Cron cron;
+  ServerConditions conditions{this};
 };
 
 }  // namespace kiwi::server

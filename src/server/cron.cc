@@ -40,7 +40,8 @@ void Cron::Tick() {
   parts_.path.slot_waits.EndOverdue();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
   parts_.membership.Tick();
-  parts_.cluster_config.Maintain();
+  // Server::Start applies the configuration of a sole voter once its replay has ended.
+  if (!parts_.membership.health.replaying_alone()) parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
   parts_.feed.Maintain(now_ms);

@@ -93,12 +93,17 @@ void OpenStandardDescriptors() {
 // The server keeps running after SIGHUP, or after a SIGUSR1 sent by another process, because
 // closing a terminal or rotating logs sends these signals. It only logs them, which also creates
 // the new log file after a rotation.
-int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
-  constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
+//
+// If `done` is not null, this also returns 0 as soon as `done` returns true.
+int WaitForEnd(const sigset_t& signals, tls::Store* certificates,
+               const std::function<bool()>& done = nullptr) {
+  const timespec interval = done ? timespec{.tv_nsec = 10'000'000} : timespec{.tv_sec = 1};
   for (;;) {
+    if (done && done()) return 0;
     siginfo_t info{};
-    const int received = sigtimedwait(&signals, &info, &kRefreshInterval);
-    if (received < 0 || received == SIGHUP) certificates->Refresh(/*always=*/received == SIGHUP);
+    const int received = sigtimedwait(&signals, &info, &interval);
+    if ((received < 0 && !done) || received == SIGHUP)
+      certificates->Refresh(/*always=*/received == SIGHUP);
     if (received < 0) continue;
     const bool own = info.si_pid == getpid();
     if (received != SIGHUP && (received != SIGUSR1 || own)) return received;
@@ -227,6 +232,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   Service service(config);
   if (const Status s = service.Detach(); !s.ok()) return Fail(s);
   if (const Status s = InitLog(config.Read(ServiceRows).log()); !s.ok()) return Fail(s);
+  if (const Status s = service.AnnounceStarting(); !s.ok()) return Fail(s);
   KIWI_LOG(kInfo, "starting kiwi-server version={} build={} pid={} config=\"{}\"", kKiwiVersion,
            BuildId(), getpid(), config.file());
   for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{}", warning);
@@ -281,12 +287,15 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
       [&] { return ReadNextStart(line, config, parts.engine->disk().remembered_membership()); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
-  if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);
-  for (const std::string& address : parts.acceptor.ports().addresses()) {
-    KIWI_LOG(kInfo, "ready to accept connections address={}", address);
+  // Readiness waits for the replay, but not for a quorum, or the first node could never start.
+  int received = WaitForEnd(signals, options.tls.get(), [&server] { return server.loaded(); });
+  if (received == 0) {
+    if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);
+    for (const std::string& address : parts.acceptor.ports().addresses()) {
+      KIWI_LOG(kInfo, "ready to accept connections address={}", address);
+    }
+    received = WaitForEnd(signals, options.tls.get());
   }
-
-  const int received = WaitForEnd(signals, options.tls.get());
   KIWI_LOG(kInfo, "shutting down signal={}", received);
   // Set the exit deadline only for a shutdown. During a restart, a forced exit would leave the
   // server down.

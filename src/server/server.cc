@@ -24,12 +24,19 @@ bool HasOtherVoters(Components& parts) {
 
 // Returns false while clients should wait in the listen backlog instead of getting errors. That is
 // the case just before a restart, and for up to three seconds after startup, while the node waits
-// for confirmation that its shard is up to date.
+// for confirmation that its shard is up to date. A short replay is waited out in the same way.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
       parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs && HasOtherVoters(parts);
-  return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
+  return !awaits_check_in && !parts.membership.health.pauses_clients() &&
+         !parts.membership.identity.ExpectsRestart();
+}
+
+Status CheckShardOptions(Components& parts) {
+  if (!parts.path.admission.lacks_shard_options()) return {};
+  return {StatusCode::kInvalidArgument,
+          "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
 }
 
 // Called after stepping down as leader. Keeps redirecting clients until they stop sending, for at
@@ -135,11 +142,11 @@ Status Server::StartComponents() {
   // Start the span exporter before replaying the Raft log. Otherwise the replay would trace each
   // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
-  KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
-  if (parts_.path.admission.lacks_shard_options()) {
-    return {StatusCode::kInvalidArgument,
-            "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
-  }
+  raft::Node& node = parts_.engine->node();
+  KIWI_RETURN_IF_ERROR(node.Open());
+  KIWI_ASSIGN_OR_RETURN(const bool replayed, node.ServeAlone(membership::kLoadingPauseMs));
+  parts_.membership.health.SetReplayingAlone(!replayed);
+  KIWI_RETURN_IF_ERROR(CheckShardOptions(parts_));
   parts_.membership.identity.Start(parts_.hooks.request_restart);
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
@@ -151,17 +158,36 @@ Status Server::StartComponents() {
   parts_.membership.cluster_watch.UpdateGate();
   parts_.membership.SetOptions(parts_.options.member);
   parts_.membership.divergence_watch.Tick();
+  if (replayed) {
+    parts_.cluster_config.ApplyIfAlone();
+    return ServeClients();
+  }
+
+  // The sole voter's replay is long, so tell clients and probes about it meanwhile.
+  KIWI_RETURN_IF_ERROR(ServeClients());
+  KIWI_RETURN_IF_ERROR(node.ServeAlone().status());
+  KIWI_RETURN_IF_ERROR(CheckShardOptions(parts_));
   parts_.cluster_config.ApplyIfAlone();
+  parts_.membership.health.SetReplayingAlone(false);
+  return {};
+}
+
+Status Server::ServeClients() {
+  KIWI_RETURN_IF_ERROR(parts_.membership.health.Start());
   parts_.hooks.loaded();
-  KIWI_RETURN_IF_ERROR(
-      // Start the metrics endpoint before any client gets a reply.
-      parts_.monitoring.metrics.Start());
-  KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
+  // Start the metrics endpoint before any client gets a reply.
+  KIWI_RETURN_IF_ERROR(parts_.monitoring.metrics.Start());
+  KIWI_RETURN_IF_ERROR(parts_.loops.Start(parts_.autoscaler.options().scaler.network.min));
   return parts_.autoscaler.Start();
+}
+
+bool Server::loaded() const {
+  return !parts_.membership.health.pauses_clients() && !parts_.client_gate.loading();
 }
 
 void Server::Stop() {
   if (std::exchange(stopped_, true)) return;
+  parts_.membership.health.NoteShutdown();
   const int64_t clients_ms = std::max<int64_t>(0, shutdown_timeout_ms_ - kClosingMs);
   const int64_t deadline_ns = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
@@ -181,6 +207,7 @@ void Server::Stop() {
   while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
+  parts_.membership.health.Stop();
   if (parts_.cluster) parts_.cluster->Stop();
   // Stopping the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Stop();

@@ -30,9 +30,11 @@ class Server {
          config::Config* config, Clock* clock, const ProcessHooks& hooks);
   ~Server();
 
-  // Binds the ports, starts the Raft node, and then accepts clients. After an error the server is
-  // stopped.
+  // Binds the ports, starts the Raft node, and then accepts clients. A sole voter has replayed its
+  // log when this returns. After an error the server is stopped.
   Status Start();
+  // Returns true once the node has replayed as much of its log as it knows to be committed.
+  bool loaded() const;
   // Refuses new requests, lets running ones finish until kClosingMs before the shutdown timeout,
   // and joins all threads. Idempotent. The destructor calls it.
   void Stop();
@@ -45,6 +47,8 @@ class Server {
  private:
   void FollowUsers();
   Status StartComponents();
+  // Starts the health check, the metrics endpoint and the net loops.
+  Status ServeClients();
 
   Components parts_;
 

@@ -9,10 +9,12 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <chrono>
 #include <csignal>
 #include <cstddef>
 #include <cstdlib>
 #include <cstring>
+#include <ctime>
 #include <fstream>
 #include <utility>
 
@@ -91,7 +93,21 @@ Status Service::Detach() {
   return {};
 }
 
+// Processor time stands for progress, because every phase of a start uses some, while a process
+// that waits for a hung disk uses nearly none.
+Status Service::AnnounceStarting() {
+  if (notify_socket_.empty()) return {};
+  return starting_.StartLoop("kiwi-starting", [this] {
+    constexpr std::clock_t kBusy = CLOCKS_PER_SEC / 50;
+    for (std::clock_t before = std::clock(); starting_.Sleep(std::chrono::seconds(1));) {
+      const std::clock_t now = std::clock();
+      if (now - std::exchange(before, now) >= kBusy) NotifySystemd("EXTEND_TIMEOUT_USEC=30000000");
+    }
+  });
+}
+
 Status Service::AnnounceReady() {
+  starting_.Stop();
   if (HasSocketGroup(config_)) {
     KIWI_ASSIGN_OR_RETURN(const gid_t group, SocketGroup(config_));
     if (chown(config_.GetText("unixsocket").c_str(), static_cast<uid_t>(-1), group) != 0) {

@@ -8,6 +8,7 @@
 
 #include "base/log.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "config/config.h"
 
 namespace kiwi::server {
@@ -47,6 +48,8 @@ class Service {
   Status Detach();
   // Returns true if the server reports its state to systemd.
   static bool IsSupervised(const config::Config& config);
+  // Extends systemd's start timeout while the process makes progress, until AnnounceReady.
+  Status AnnounceStarting();
   // Tells systemd or the waiting parent that the server accepts clients.
   Status AnnounceReady();
   void AnnounceStopping() const;
@@ -61,6 +64,7 @@ class Service {
   std::string notify_socket_;  // Empty unless systemd supervises the server.
   std::string pid_file_;       // Empty until the file is written.
   int parent_pipe_ = -1;
+  ServiceThread starting_;  // Declared last, because the thread uses notify_socket_.
 };
 
 // Reads all of standard input and returns it. Also replaces the descriptor with an in-memory copy,

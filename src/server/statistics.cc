@@ -1,6 +1,4 @@
 // Collects the statistics of all features, and adds statistics about the process and its ports.
-#include <spdlog/fmt/fmt.h>
-#include <spdlog/fmt/ranges.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
 #include <unistd.h>
@@ -140,33 +138,17 @@ void AddSocketStats(Components& parts, metrics::Report& out) {
 
 // --- settings and faults ---
 
-// Returns a one-line summary of this node's problems that need an operator's attention.
-std::string Warnings(Components& parts) {
-  std::vector<std::string> warnings;
-  if (const std::string fault = parts.backups.key_watch.fault(); !fault.empty()) {
-    warnings.push_back("it could not start again: " + fault);
-  }
-  if (const std::vector<std::string> users = parts.cluster_users.Unapplied(); !users.empty()) {
-    warnings.push_back(fmt::format("its configuration of these users is not in force: {}",
-                                   fmt::join(users, ", ")));
-  }
-  return fmt::format("{}", fmt::join(warnings, "; "));
-}
-
 void AddSettingsStats(Components& parts, metrics::Report& out) {
   if (const metrics::Rows rows(out, metrics::kInfoMemory); rows) {
     const keyspace::Setting& policy = *keyspace::FindSetting("maxmemory-policy");
     const int64_t in_force = parts.engine->keyspace().Get(policy.value);
     rows.Field("maxmemory_policy", config::ParseNumber(policy.row, in_force)->text);
   }
-  if (const metrics::Rows rows(out, metrics::kInfoRaft); rows)
-    rows.Field("warnings", Warnings(parts));
+  metrics::Rows(out, metrics::kPageOverview)
+      .Gauge({"kiwi_overview_faults_enabled", "1 if fault.enabled is set."},
+             parts.hooks.faults != nullptr);
   const metrics::Rows rows(out, metrics::kPageRuntime);
   if (!rows) return;
-  rows.Gauge({"kiwi_acl_unapplied_users",
-              "Users whose definition in this node's configuration has differed from the cluster's "
-              "since the node started."},
-             parts.cluster_users.Unapplied().size());
   rows.If(parts.hooks.faults != nullptr)
       .Gauges({"kiwi_faults_active",
                "Faults of FAULT.INJECT that are in effect on this node. The labels for the two "

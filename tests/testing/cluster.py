@@ -56,7 +56,7 @@ class Cluster:
         return self._created[-1]
 
     def start(self):
-        """Starts all members, waits until they know the leader and each other's addresses, and returns self."""
+        """Starts all members, waits until they are ready and know that of each other, and returns self."""
         for node in self.servers:
             node.start(wait=False)
         if len(self.nodes) == 1 or self.servers[0].args.get("raft.bootstrap") == "no":
@@ -67,6 +67,8 @@ class Cluster:
         if len(self.nodes) > 1:
             self._wait("all nodes know each other's client addresses",
                        lambda: all(all(node.members("client_address").values()) for node in self.servers))
+            self._wait("all nodes know each other to be ready",
+                       lambda: not any({"no", ""} & set(node.members("ready").values()) for node in self.servers))
         return self
 
     def close(self):

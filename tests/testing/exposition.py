@@ -104,7 +104,7 @@ def check_histogram(name, family):
         assert counts[-1] == one["count"] and "sum" in one, (name, labels)
 
 
-def value(families, name, sample="", **labels):
+def value(families, name, /, sample="", **labels):
     """Returns the value of one series, or 0 if it is missing. `sample` selects _sum or _count of a histogram."""
     family = families[name]
     return family.samples.get((name + sample, tuple(sorted(labels.items()))), 0.0)

@@ -17,7 +17,7 @@ from testing.server import Server
 from testing.wait import wait_until
 
 OPERATIONS = paths.ROOT / "docs" / "operations.md"
-# These commands are repeated until they print what the page shows.
+# These commands are repeated until they print what the page shows, unless they have the flag --wait.
 LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")
 SECONDS = 120
 
@@ -117,7 +117,7 @@ def follow(machines, section, machine, command, shown):
     def agrees():
         said[0] = machines.run(machine, command)
         return all(re.search(pattern(machines.translate(machine, line)), said[0], re.M) for line in shown)
-    if command.startswith(LOOKS):
+    if command.startswith(LOOKS) and "--wait" not in command:
         try:
             wait_until("", agrees, SECONDS, 0.2)
         except TimeoutError:

@@ -15,6 +15,8 @@ from testing.resp import TIMEOUT_SECONDS, Client, as_dict, ok
 from testing.wait import wait_until
 
 PROCESS_SECONDS = 120  # A process gets this long to start or to exit.
+# The replies to PING of a server that has loaded its data, with a quorum and without one.
+LOADED = ("PONG", "LOADING no-quorum: ", "LOADING reads-stalled: ")
 FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |CHECK failed|terminate called|"
                           r"(crashed|hung) while applying the log")
 PLANTED_POISON = "fault injected kind=poison"
@@ -169,8 +171,9 @@ class Server:
         return self.log.read_bytes()[offset:].decode(errors="replace")
 
     def wait_ready(self):
-        """Waits until the server has loaded its data and answers PING."""
-        wait_until(f"{self} answers PING", lambda: self.check_alive() and self.answers(), PROCESS_SECONDS)
+        """Waits until the server has loaded its data and admits clients. It need not have a quorum."""
+        wait_until(f"{self} has loaded its data",
+                   lambda: self.check_alive() and str(self.ask("PING")).startswith(LOADED), PROCESS_SECONDS)
         self._was_ready = True
 
     def alive(self):
@@ -277,6 +280,10 @@ class Server:
     def members(self, field="role"):
         """Returns one field of each member that this node knows, by node id."""
         return {member["id"]: member.get(field) for member in map(as_dict, self.status().get("members", []))}
+
+    def conditions(self):
+        """Returns the message of each condition of this node, by its name."""
+        return {each["name"]: each["message"] for each in map(as_dict, self.status().get("conditions", []))}
 
     def log_tail(self, lines=15):
         return tail(self.log, lines)

@@ -56,13 +56,14 @@ enum Section : uint32_t {
   kInfoKeyspace = 1u << 13,
   kInfoRuntime = 1u << 14,
   kInfoRaft = 1u << 15,  // Also shown by RAFT.STATUS. INFO prefixes each field name with "raft_".
-  kInfoHistory = 1u << 16,
-  kInfoSentinel = 1u << 17,  // Only on the Sentinel port.
-  kPageRuntime = 1u << 18,
-  kPageRaft = 1u << 19,
-  kPageStorage = 1u << 20,
-  kPageShard = 1u << 21,
-  kPageOverview = 1u << 22,  // Only for the status page.
+  kInfoHealth = 1u << 16,
+  kInfoHistory = 1u << 17,
+  kInfoSentinel = 1u << 18,  // Only on the Sentinel port.
+  kPageRuntime = 1u << 19,
+  kPageRaft = 1u << 20,
+  kPageStorage = 1u << 21,
+  kPageShard = 1u << 22,
+  kPageOverview = 1u << 23,  // Only for the status page.
 };
 using Sections = uint32_t;  // A set of Section bits.
 inline constexpr Sections kInfoSections = kPageRuntime - 1;

@@ -60,6 +60,7 @@ class AclHandshake final : public Handshake {
   bool HasPassword() const override { return !ctx_.server->users->Default()->rules.nopass; }
   bool IsAuthenticated() const override { return ctx_.session->authenticated(); }
   void SetName(std::string_view name) override { ctx_.session->SetName(name); }
+  bool IsLoading() const override { return ctx_.server->is_loading(); }
 
   bool LogIn(std::string_view name, std::string_view password) override {
     acl::AclUsers& users = *ctx_.server->users;
@@ -126,6 +127,7 @@ constexpr CommandSpec kConnectionCommands[] = {
          {"[message]", "1.0.0", "O(1)",
           "Returns PONG, or its argument, to show that the server is alive."},
          {.tips = "request_policy:all_shards response_policy:all_succeeded",
+          .special = Special::kPing,
           .determinism = Determinism::kAlways}),
     Spec("quit", Quit, -1, kAnyStateOrSubscribed, kNoKeys,
          {"", "1.0.0", "O(1)", "Closes the connection once all replies have been sent."},

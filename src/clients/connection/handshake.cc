@@ -15,6 +15,13 @@ namespace {
 constexpr std::string_view kWrongPassword =
     "WRONGPASS invalid username-password pair or user is disabled.";
 
+// Clients give up after WRONGPASS, but try again after LOADING.
+std::string_view LoginError(const Handshake& connection) {
+  return connection.IsLoading()
+             ? "LOADING Kiwi is loading the dataset in memory, and cannot confirm this password yet"
+             : kWrongPassword;
+}
+
 struct HelloOptions {
   Args login;  // The user and the password, or empty.
   std::optional<std::string_view> name;
@@ -40,13 +47,13 @@ std::string ParseHelloOptions(Args args, HelloOptions* options) {
 void AnswerAuth(Args args, Handshake& connection, resp::ReplyWriter& reply) {
   if (args.size() > 3) return reply.Error(kSyntaxError);
   const bool named = args.size() == 3;
-  if (!named && !connection.HasPassword()) {
+  if (!named && !connection.HasPassword() && !connection.IsLoading()) {
     return reply.Error(
         "ERR AUTH <password> called without any password configured for the default user. Are you "
         "sure your configuration is correct?");
   }
   if (!connection.LogIn(named ? args[1] : acl::kDefaultUser, args.back())) {
-    return reply.Error(kWrongPassword);
+    return reply.Error(LoginError(connection));
   }
   reply.Ok();
 }
@@ -66,7 +73,7 @@ bool AcceptHello(Args args, int current_version, Handshake& connection, resp::Re
     return refuse(error);
   }
   if (!options.login.empty() && !connection.LogIn(options.login[0], options.login[1])) {
-    return refuse(kWrongPassword);
+    return refuse(LoginError(connection));
   }
   if (!connection.IsAuthenticated()) {
     return refuse(

@@ -19,6 +19,8 @@ class Handshake {
   // Returns false, and keeps the current login, if the user name or the password is wrong.
   virtual bool LogIn(std::string_view user, std::string_view password) = 0;
   virtual void SetName(std::string_view name) = 0;
+  // Returns true while the node is loading, when it may not know the current passwords yet.
+  virtual bool IsLoading() const { return false; }
 };
 
 void AnswerAuth(Args args, Handshake& connection, resp::ReplyWriter& reply);

@@ -43,7 +43,7 @@ class Fields {
 
 std::string Flags(std::string_view role, const ClusterNode& node) {
   std::string flags(role);
-  if (node.failed) flags += node.leader ? ",s_down,o_down" : ",s_down";
+  if (node.failed || node.loading) flags += node.leader ? ",s_down,o_down" : ",s_down";
   if (!node.linked && !node.failed) flags += ",disconnected";
   return flags;
 }
@@ -60,7 +60,7 @@ void AddInstance(const ClusterNode& node, std::string name, std::string flags, F
   fields->Add("last-ping-sent", 0);
   fields->Add("last-ok-ping-reply", silent_ms);
   fields->Add("last-ping-reply", silent_ms);
-  if (node.failed) fields->Add("s-down-time", silent_ms);
+  if (node.failed || node.loading) fields->Add("s-down-time", silent_ms);
   fields->Add("down-after-milliseconds", kDownAfterMs);
 }
 

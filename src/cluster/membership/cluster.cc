@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
 #include "raft/node/node.h"
 
@@ -77,7 +76,6 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
                  Clock* clock)
     : options_(CompleteOptions(options, *node)),
       node_(node),
-      health_(health),
       router_(&options_, {.node = node,
                           .log = log,
                           .transport = &transport_,
@@ -124,7 +122,6 @@ void Cluster::Maintain() {
   const raft::NodeStatus status = node_->GetStatus();
   lag_times_.AddSample(TransportNowMs(), status.last_index);
   if (status.role != raft::Role::kLeader) return;
-  health_->ObserveCommits(status);
   manager_.Maintain(status);
 }
 

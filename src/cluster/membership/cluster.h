@@ -98,7 +98,6 @@ class Cluster {
  private:
   const ClusterOptions options_;
   raft::Node* const node_;
-  HealthCheck* const health_;
   std::atomic<bool> stopping_{false};
   NodeSet set_{options_.node_set};
   ServiceThread admin_{/*tasks_max=*/64};

@@ -1,6 +1,9 @@
 // Implements RAFT.STATUS, the RAFT commands that change the membership or the leader, and the
 // equivalent Redis commands.
 
+#include <spdlog/fmt/fmt.h>
+
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -31,7 +34,10 @@ std::string ToText(const Address& address) { return address.port == 0 ? "" : add
 
 using Entries = std::vector<MapEntry>;
 
+const char* YesOrNo(bool yes) { return yes ? "yes" : "no"; }
+
 Entries EntriesOf(const MemberReport& member) {
+  const std::optional<membership::MemberHealth>& health = member.health;
   return {{"id", member.id},
           {"address", ToText(member.raft)},
           {"client_address", ToText(member.client)},
@@ -41,7 +47,23 @@ Entries EntriesOf(const MemberReport& member) {
           {"lag_entries", member.lag_entries},
           {"lag_ms", member.lag_ms},
           {"last_contact_ms", member.last_contact_ms},
-          {"connected", member.connected ? "yes" : "no"}};
+          {"connected", YesOrNo(member.connected)},
+          {"applied", health ? static_cast<int64_t>(health->applied) : -1},
+          {"ready", health ? YesOrNo(health->ready) : ""}};
+}
+
+Entries EntriesOf(const health::Condition& condition) {
+  return {{"name", std::string(condition.kind->name)},
+          {"severity", std::string(NameOf(condition.kind->severity))},
+          {"since_unix_ms", condition.since_unix_ms},
+          {"message", condition.message},
+          {"remedy", condition.remedy}};
+}
+
+// Returns the first condition of this severity as one line, or an empty string.
+std::string FirstText(const health::Conditions& conditions, health::Severity severity) {
+  const health::Condition* const first = conditions.Find(severity);
+  return first != nullptr ? first->ToString() : "";
 }
 
 Entries EntriesOf(const SnapshotReport& snapshot) {
@@ -73,8 +95,9 @@ void ReplyHistory(Context& ctx) {
   }
 }
 
-// Replies with one line for each field, member and snapshot, in the format of INFO.
-void ReplyText(Context& ctx, const ClusterReport& report, const Entries& entries) {
+// Replies with one line for each field, member, snapshot and condition, in the format of INFO.
+void ReplyText(Context& ctx, const ClusterReport& report, const health::Conditions& conditions,
+               const Entries& entries) {
   std::string text;
   for (const MapEntry& entry : entries) text.append(entry.Text(':')).append("\r\n");
   const auto line = [&text](const char* name, uint64_t id, const Entries& fields) {
@@ -85,6 +108,8 @@ void ReplyText(Context& ctx, const ClusterReport& report, const Entries& entries
   };
   for (const MemberReport& member : report.members) line("member", member.id, EntriesOf(member));
   for (const SnapshotReport& each : report.snapshots) line("snapshot", each.peer, EntriesOf(each));
+  for (size_t i = 0; i < conditions.active.size(); ++i)
+    text += fmt::format("condition{}:{}\r\n", i, conditions.active[i].ToString());
   ctx.reply.Verbatim(text);
 }
 
@@ -92,6 +117,7 @@ void RaftStatus(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
   const bool as_text = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text");
   if (ctx.args.size() > 1 && !as_text) return ctx.reply.Error(kSyntaxError);
+  const health::Conditions conditions = ctx.server->membership->health.Current();
   const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
   Entries entries = {{"cluster_id", std::to_string(report.cluster_id)},
                      {"shard", report.shard},
@@ -100,7 +126,11 @@ void RaftStatus(Context& ctx) {
                      {"state", report.state},
                      {"raft_address", ToText(report.raft)},
                      {"part", report.part},
-                     {"write_fault", report.write_fault},
+                     {"health", std::string(conditions.summary())},
+                     {"ready", YesOrNo(conditions.ready())},
+                     // Version 0.9 of kiwi-ctl, which may run an upgrade, knows only these two.
+                     {"write_fault", FirstText(conditions, health::Severity::kUnavailable)},
+                     {"warnings", FirstText(conditions, health::Severity::kWarning)},
                      {"leader_address", ToText(report.leader_client)}};
   // Add the field `sharded`, so that a user without permission for SHARD STATUS can still tell that
   // there may be other shards.
@@ -108,8 +138,8 @@ void RaftStatus(Context& ctx) {
   const metrics::Report stats = ctx.server->statistics->Collect(metrics::kInfoRaft);
   const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
   entries.insert(entries.begin(), figures.begin(), figures.end());
-  if (as_text) return ReplyText(ctx, report, entries);
-  ctx.reply.Map(entries.size() + 2);
+  if (as_text) return ReplyText(ctx, report, conditions, entries);
+  ctx.reply.Map(entries.size() + 3);
   for (const MapEntry& entry : entries) entry.Write(ctx.reply);
   ctx.reply.Bulk("members");
   ctx.reply.Array(report.members.size());
@@ -117,6 +147,9 @@ void RaftStatus(Context& ctx) {
   ctx.reply.Bulk("snapshots");
   ctx.reply.Array(report.snapshots.size());
   for (const SnapshotReport& each : report.snapshots) ReplyMap(ctx.reply, EntriesOf(each));
+  ctx.reply.Bulk("conditions");
+  ctx.reply.Array(conditions.active.size());
+  for (const health::Condition& each : conditions.active) ReplyMap(ctx.reply, EntriesOf(each));
 }
 
 // --- membership changes ---
@@ -284,7 +317,8 @@ constexpr CommandSpec kRaftCommands[] = {
     Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
     Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
          {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",
-          "Returns the role, term, leader, members and log positions. TEXT formats them for people "
+          "Returns the role, term, leader, members, log positions and conditions. TEXT formats "
+          "them for people "
           "to read. HISTORY returns recent samples of key metrics."},
          {.tips = "nondeterministic_output"}),
     Spec("raft.trace", Trace, 2, kAtOnce, kNoKeys,

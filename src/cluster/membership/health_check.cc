@@ -1,192 +1,565 @@
 #include "cluster/membership/health_check.h"
 
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
 #include <algorithm>
-#include <chrono>
+#include <memory>
 #include <utility>
+#include <vector>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "cluster/membership/impl.h"
 #include "cluster/membership/peer_router.h"
+#include "commands/scripting/lua/watch.h"
 #include "request/admission.h"
 #include "request/engine.h"
 
 namespace kiwi::membership {
 namespace {
 
-constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for this long.
-constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
-// How long to wait for probes. Load balancers time out after a second.
-constexpr int64_t kWaitNs = 500 * kNsPerMs;
-constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-// Waiting threads must poll, because they are not notified when the leader's lease is renewed.
-constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;
-constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
-constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
-// This timeout is long because a script may legitimately run for seconds.
-constexpr int64_t kStuckApplyMs = 10'000;
+using health::If;
+using health::kFailsReads;
+using health::kNodeFault;
+using health::kNoEffect;
+using health::kUnready;
+using health::Severity;
+
+constexpr int64_t kHealthTickMs = 100;
+constexpr int64_t kProbeIntervalMs = 500;  // A node that is not ready probes at every tick.
+constexpr int64_t kStallMs = 3000;
+// One entry can hold a script from every client, so on a saturated node requests complete in
+// bursts.
+constexpr int64_t kStallWhileApplyingMs = 10'000;
+constexpr int64_t kLateMs = 5000;  // A member that is silent or lags this long counts as missing.
+constexpr int64_t kShortRoundMs = 250;
+// After a start, clients wait this long for the first contact with a leader.
+constexpr int64_t kContactPauseMs = 300;
+
+// --- the kinds of conditions ---
+
+constexpr uint8_t kOutOfService = kUnready | kFailsReads | kNodeFault;
+
+constexpr health::Kind kShuttingDown = {"shutting-down", Severity::kUnavailable,
+                                        kUnready | kNodeFault, "use another node"};
+// The states of raft/identity/view.h usually bring their own remedy.
+constexpr std::string_view kSeeStates = "docs/guides/troubleshoot.md explains the state";
+constexpr health::Kind kStates[] = {
+    {"waiting", Severity::kUnavailable, kOutOfService, kSeeStates},
+    {"uninitialized", Severity::kUnavailable, kOutOfService, kSeeStates},
+    {"needs-recovery", Severity::kUnavailable, kOutOfService, kSeeStates},
+    {"fenced", Severity::kUnavailable, kOutOfService, kSeeStates},
+};
+constexpr health::Kind kDisputed = {"disputed", Severity::kUnavailable, kUnready | kNodeFault,
+                                    "decide which data to keep, as docs/guides/divergence.md says"};
+constexpr health::Kind kLogDiverged = {"log-diverged", Severity::kUnavailable, kOutOfService,
+                                       "run kiwi-ctl recover to see the options"};
+constexpr health::Kind kStorageFailed = {
+    "storage-failed", Severity::kUnavailable, kUnready | kNodeFault,
+    "repair or enlarge the disk, and the node continues by itself"};
+// As in etcd, the node stays ready, so that clients can still read and delete keys.
+constexpr health::Kind kDiskFull = {"disk-full", Severity::kUnavailable, kNoEffect,
+                                    "enlarge the disk, remove other files, or delete keys"};
+constexpr health::Kind kLogFull = {"log-full", Severity::kUnavailable, kUnready | kNodeFault,
+                                   "raise raft.log-max-bytes with CONFIG SET, and see in the log "
+                                   "why checkpoints are slow or fail"};
+constexpr health::Kind kBusy = {
+    "busy", Severity::kUnavailable, kOutOfService,
+    "wait for the command, or end a script that has not written with SCRIPT KILL"};
+constexpr health::Kind kLoading = {"loading", Severity::kUnavailable, kUnready | kFailsReads,
+                                   "kiwi-ctl status --wait returns once it has finished"};
+constexpr health::Kind kCatchingUp = {"catching-up", Severity::kUnavailable, kUnready,
+                                      "kiwi-ctl status --wait returns once it has caught up"};
+constexpr health::Kind kNoQuorum = {
+    "no-quorum", Severity::kUnavailable, kUnready | kFailsReads,
+    "start the missing members, or repair the network; if they are lost, run kiwi-ctl recover"};
+constexpr std::string_view kFindStall =
+    "check the disks and the network of the members that kiwi-ctl status shows behind";
+constexpr health::Kind kReadsStalled = {"reads-stalled", Severity::kUnavailable,
+                                        kUnready | kFailsReads, kFindStall};
+constexpr health::Kind kWritesStalled = {"writes-stalled", Severity::kUnavailable, kUnready,
+                                         kFindStall};
+
+constexpr health::Kind kDiskStalled = {"disk-stalled", Severity::kDegraded, kNodeFault,
+                                       "check the disk and the kernel's log"};
+constexpr health::Kind kCheckpointFailed = {
+    "checkpoint-failed", Severity::kDegraded, kNoEffect,
+    "remove the cause that the log names, before the Raft log fills up"};
+constexpr health::Kind kRepairing = {"repairing", Severity::kDegraded, kNoEffect,
+                                     "keep the other members running, and check this node's disk"};
+constexpr health::Kind kNotVoting = {"not-voting", Severity::kDegraded, kUnready,
+                                     "kiwi-ctl status --wait returns once it votes"};
+constexpr health::Kind kLagging = {"lagging", Severity::kDegraded, kNoEffect,
+                                   "reduce the write load, or give this node a faster machine"};
+constexpr health::Kind kMemberDown = {
+    "member-down", Severity::kDegraded, kNoEffect,
+    "start the member, or repair the network; if its disk is lost, run kiwi-ctl replace ID"};
+constexpr health::Kind kMemberBehind = {
+    "member-behind", Severity::kDegraded, kNoEffect,
+    "stop no other member until kiwi-ctl status --wait returns"};
+constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, kNoEffect,
+                                        "start another node, and run kiwi-ctl add"};
+
+std::string Sentences(const std::vector<std::string>& parts) {
+  return fmt::format("{}", fmt::join(parts, "; "));
+}
+
+// Returns true if the node is a voter, or a learner that will not be promoted because the cluster
+// has enough voters.
+bool HasFinalRole(const raft::NodeStatus& status, size_t voters_max) {
+  const std::vector<raft::NodeId>& voters = status.membership.voters;
+  return std::ranges::binary_search(voters, status.id) ||
+         (voters_max != 0 && voters.size() >= voters_max);
+}
+
+std::optional<raft::SnapshotProgress> IncomingSnapshot(Cluster* cluster) {
+  if (cluster == nullptr) return std::nullopt;
+  for (const raft::SnapshotProgress& snapshot : cluster->transfer().progress()) {
+    if (snapshot.direction != raft::SnapshotProgress::Direction::kSending) return snapshot;
+  }
+  return std::nullopt;
+}
 
 }  // namespace
 
-// A linearizable read that records its success in ProbeResults. It deletes itself when it is
-// answered.
+void CatchUpTracker::OnRead(int64_t asked_ms, int64_t now_ms) {
+  const int64_t took_ms = now_ms - asked_ms;
+  if (took_ms <= kShortRoundMs) caught_up_ = true;
+  if (asked_ms < round_end_ms_) return;
+  if (round_ms_ && took_ms >= *round_ms_ * 9 / 10) caught_up_ = true;
+  round_ms_ = took_ms;
+  round_end_ms_ = now_ms;
+}
+
+// --- probing ---
+
+// A linearizable read that deletes itself when it is answered.
 class HealthCheck::ReadProbe final : public raft::ReadWaiter {
  public:
-  static void Start(raft::Node& node, std::shared_ptr<ProbeResults> results, int64_t now_ns) {
-    node.AwaitRead(std::unique_ptr<ReadProbe>(new ReadProbe(std::move(results), now_ns)).release());
-  }
-  void ReadReady(raft::ReadProof) override {
-    const std::unique_ptr<ReadProbe> self(this);
-    MutexLock lock(results_->mu);
-    results_->read_ns = std::max(results_->read_ns, asked_ns_);
-    results_->changed.NotifyAll();
-  }
-  void ReadRefused() override { const std::unique_ptr<ReadProbe> self(this); }
+  ReadProbe(HealthCheck* check, int64_t asked_ms) : check_(check), asked_ms_(asked_ms) {}
+  void ReadReady(raft::ReadProof) override { End(/*completed=*/true); }
+  void ReadRefused() override { End(/*completed=*/false); }
 
  private:
-  ReadProbe(std::shared_ptr<ProbeResults> results, int64_t now_ns)
-      : results_(std::move(results)), asked_ns_(now_ns) {}
+  void End(bool completed) {
+    const std::unique_ptr<ReadProbe> self(this);
+    check_->OnReadProbed(asked_ms_, completed);
+  }
 
-  const std::shared_ptr<ProbeResults> results_;
-  const int64_t asked_ns_;
+  HealthCheck* const check_;
+  const int64_t asked_ms_;
 };
 
-std::string HealthCheck::FindLocalFault() const {
-  const raft::Node& node = local_.node();
-  if (local_.draining()) return "shutting down";
-  if (std::string why = node.poison().Explain(); !why.empty()) return "waiting: " + why;
-  if (!local_.gate->open()) return local_.gate->condition().ToString();
-  if (local_.engine->disk().repairing() && node.leader() == raft::kNoNode) {
-    return "this node has lost data on its disk, and waits for a majority of intact members to "
-           "elect a leader that repairs it";
-  }
-  if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
-  // Low disk space alone is not a fault: the node must stay in service, so that clients can delete
-  // keys.
-  if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
-  if (const int64_t age_ns = node.log_writer().sync_age_ns(); age_ns > kStuckSyncNs) {
-    return "the disk of the Raft log has not finished a write for " +
-           std::to_string(age_ns / kNsPerMs) + " ms";
-  }
-  if (const auto stall = local_.engine->applier().watch().stall();
-      stall && stall->ms > kStuckApplyMs) {
-    return "a command has held up all writes for " + std::to_string(stall->ms) +
-           " ms: " + stall->command;
-  }
-  return node.is_leader() ? FindStuckCommit() : std::string();
+int64_t HealthCheck::NowMs() const { return local_.clock->MonotonicNs() / kNsPerMs; }
+
+Status HealthCheck::Start() {
+  Tick();
+  return thread_.Start("kiwi-health", kHealthTickMs, [this] { Tick(); });
 }
 
-void HealthCheck::ObserveCommits(const raft::NodeStatus& status) {
-  const raft::LogIndex stalled = status.commit_index < status.last_index ? status.commit_index : 0;
-  MutexLock lock(mu_);
-  if (std::exchange(stalled_commit_, stalled) != stalled)
-    stalled_since_ns_ = local_.clock->MonotonicNs();
+void HealthCheck::SetReplayingAlone(bool replaying) {
+  replaying_alone_ = replaying;
+  thread_.Wake();
 }
 
-// Describes a stalled commit, or returns "". This catches followers that answer heartbeats but
-// cannot store entries.
-std::string HealthCheck::FindStuckCommit() const {
-  const raft::LogIndex commit_index = local_.node().GetStatus().commit_index;
-  const int64_t now_ns = local_.clock->MonotonicNs();
-  MutexLock lock(mu_);
-  if (stalled_commit_ == 0 || stalled_commit_ != commit_index) return {};
-  if (now_ns - stalled_since_ns_ <= kStuckCommitNs) return {};
-  return "no majority of the members has stored a write for " +
-         std::to_string((now_ns - stalled_since_ns_) / kNsPerMs) + " ms";
+void HealthCheck::Tick() {
+  const int64_t now_ms = NowMs();
+  const int64_t interval_ms = sent_.ready ? kProbeIntervalMs : kHealthTickMs / 2;
+  if (now_ms >= next_probe_ms_) {
+    next_probe_ms_ = now_ms + interval_ms;
+    ProbeRead(now_ms);
+  }
+  Current();
+  const MemberHealth own = HealthOf(local_.node().id()).value_or(MemberHealth());
+  if (now_ms < next_question_ms_ && own.ready == sent_.ready && own.problem == sent_.problem)
+    return;
+  next_question_ms_ = now_ms + interval_ms;
+  sent_ = own;
+  AskMembers(now_ms, own);
 }
 
-std::string HealthCheck::FindFault() {
-  if (std::string fault = FindLocalFault(); !fault.empty()) return fault;
+void HealthCheck::ProbeRead(int64_t now_ms) {
   raft::Node& node = local_.node();
-  const raft::NodeId leader = node.leader();
-  if (leader == raft::kNoNode) return "no leader is known";
-  const bool leads = leader == node.id();
-  if (leads && node.ReadAllowed()) return {};
-  const int64_t now_ns = local_.clock->MonotonicNs();
-  SendProbes(now_ns, leader);
-
-  const int64_t fresh_ns = now_ns - kFreshNs;
-  ProbeResults& results = *results_;
-  MutexLock lock(results.mu);
-  while (true) {
-    const bool read = results.read_ns >= fresh_ns || (leads && node.ReadAllowed());
-    const bool write = leads || (results.write_ns >= fresh_ns && results.write_leader == leader);
-    if (read && write) break;
-    if (local_.clock->MonotonicNs() - now_ns < kWaitNs) {
-      results.changed.WaitFor(results.mu, std::chrono::nanoseconds(kPollIntervalNs));
-      continue;
-    }
-    if (leads) return "this node leads, but no majority of the members answers it";
-    return read ? "writes through this node do not reach the leader, " + Named(leader)
-                : "the leader, " + Named(leader) + ", does not answer, or this node lags behind it";
-  }
-  if (leads || results.write_fault.empty()) return {};
-  return "the leader, " + Named(leader) + ", cannot accept writes: " + results.write_fault;
+  // The only member may read at any time, so this also asks whether its applier keeps up.
+  if (node.ReadAllowed() && node.applied_index() >= node.GetStatus().commit_index)
+    return OnReadProbed(now_ms, /*completed=*/true);
+  node.AwaitRead(std::make_unique<ReadProbe>(this, now_ms).release());
 }
 
-// Returns true if this node is a voter, or a learner that will not be promoted because the cluster
-// has enough voters.
-bool HealthCheck::HasFinalRole() const {
-  raft::Node& node = local_.node();
-  if (node.driver().log_maybe_truncated()) return false;
-  const std::vector<raft::NodeId> voters = node.membership().voters;
-  if (std::ranges::binary_search(voters, node.id())) return true;
-  const size_t voters_max = local_.cluster != nullptr ? local_.cluster->voters_max() : 0;
-  return voters_max != 0 && voters.size() >= voters_max;
-}
-
-bool HealthCheck::IsReady() {
-  raft::Node& node = local_.node();
-  const raft::NodeId leader = node.leader();
-  const int64_t now_ns = local_.clock->MonotonicNs();
-  if (leader == raft::kNoNode || !HasFinalRole() || !FindLocalFault().empty()) {
-    unready_ns_ = now_ns;
-    return false;
-  }
-  // A linearizable read since the last fault proves that this node has caught up.
-  ProbeResults& results = *results_;
-  {
-    MutexLock lock(results.mu);
-    if (results.read_ns > unready_ns_) return true;
-  }
-  if (!SendProbes(now_ns, leader)) return false;
-  MutexLock lock(results.mu);
-  while (results.read_ns <= unready_ns_ && local_.clock->MonotonicNs() - now_ns < kReadyWaitNs) {
-    results.changed.WaitFor(results.mu, std::chrono::nanoseconds(kPollIntervalNs));
-  }
-  return results.read_ns > unready_ns_;
-}
-
-bool HealthCheck::SendProbes(int64_t now_ns, raft::NodeId leader) {
+void HealthCheck::OnReadProbed(int64_t asked_ms, bool completed) {
+  const int64_t now_ms = NowMs();
+  bool recovered = false;
   {
     MutexLock lock(mu_);
-    if (asked_ns_ != kNever && now_ns - asked_ns_ < kProbeIntervalNs) return false;
-    asked_ns_ = now_ns;
+    if (!completed) {
+      probes_.refused = probes_.refused || probes_.read_ms < asked_ms;
+      return;
+    }
+    recovered =
+        probes_.refused || !probes_.catch_up.caught_up() || probes_.read_ms < now_ms - kStallMs;
+    ++probes_.reads;
+    probes_.read_ms = now_ms;
+    probes_.late_ms = now_ms - asked_ms;
+    probes_.refused = false;
+    probes_.catch_up.OnRead(asked_ms, now_ms);
   }
-  raft::Node& node = local_.node();
-  ReadProbe::Start(node, results_, now_ns);
-  if (leader == node.id() || local_.cluster == nullptr) return true;
-  std::string question;
-  PutFixed(&question, now_ns);
-  // If the request cannot be sent, FindFault reports the missing answer.
-  (void)local_.cluster->transport().SendService(leader, kHealthKind, std::move(question));
-  return true;
+  if (recovered) thread_.Wake();
 }
 
-std::string HealthCheck::Answer(std::string_view question) const {
+// A question is a timestamp, followed by the sender's MemberHealth. Version 0.9 sends and reads
+// only the timestamp. An answer repeats the timestamp, followed by the reason why writes fail, if
+// any.
+void HealthCheck::AskMembers(int64_t now_ms, const MemberHealth& own) {
+  if (local_.cluster == nullptr) return;
+  std::string question;
+  PutFixed(&question, now_ms);
+  Put(&question, own);
+  raft::Transport& transport = local_.cluster->transport();
+  for (const raft::PeerLinkStats& link : transport.stats()) {
+    // A question that cannot be sent shows as a missing answer.
+    if (link.service_connected) (void)transport.SendService(link.id, kHealthKind, question);
+  }
+}
+
+std::string HealthCheck::Answer(raft::NodeId from, std::string_view question) {
   std::string answer(question.substr(0, sizeof(int64_t)));
-  answer += local_.node().is_leader() ? FindLocalFault() : "it is no longer the leader";
-  return answer;
+  const std::optional<MemberHealth> sender = Decode<MemberHealth>(question.substr(answer.size()));
+  const bool leads = local_.node().is_leader();
+  MutexLock lock(mu_);
+  if (sender) members_[from] = *sender;
+  return answer + (leads ? write_fault_ : "it is no longer the leader");
 }
 
 void HealthCheck::OnAnswer(raft::NodeId from, std::string_view answer) {
-  int64_t asked_ns = 0;
-  if (!GetFixed(&answer, &asked_ns)) return;
-  MutexLock lock(results_->mu);
-  if (asked_ns <= results_->write_ns) return;
-  results_->write_ns = asked_ns;
-  results_->write_leader = from;
-  results_->write_fault = answer;
-  results_->changed.NotifyAll();
+  if (from != local_.node().leader() || answer.size() < sizeof(int64_t)) return;
+  MutexLock lock(mu_);
+  probes_.leader_fault = answer.substr(sizeof(int64_t));
+  if (probes_.leader_fault.empty()) ++probes_.leader_accepts;
+}
+
+// --- the checks ---
+
+health::Conditions HealthCheck::Current() {
+  MutexLock check_lock(check_mu_);
+  const int64_t now_ms = NowMs();
+  const raft::NodeStatus status = local_.node().GetStatus();
+  Probes probes;
+  {
+    MutexLock lock(mu_);
+    probes = probes_;
+  }
+  list_.Begin(now_ms, local_.clock->WallMs());
+  CheckState(status);
+  CheckCatchingUp(status, probes, now_ms);
+  check_others_(list_);
+  CheckStalls(status, probes, now_ms);
+  CheckMembers(status);
+  health::Conditions conditions = list_.Finish();
+  Publish(conditions, status.applied_index);
+  return conditions;
+}
+
+void HealthCheck::CheckState(const raft::NodeStatus& status) {
+  raft::Node& node = local_.node();
+  identity::Condition gate = local_.gate->condition();
+  if (std::string stuck = node.poison().Explain();
+      !stuck.empty() && gate.state <= identity::State::kWaiting) {
+    gate = {identity::State::kWaiting, std::move(stuck)};
+  }
+  for (const health::Kind& state : kStates) {
+    list_.Check(state, If(state.name == identity::NameOf(gate.state), gate.reason),
+                {.remedy = identity::RemedyOf(gate.advice)});
+  }
+  list_.Check(kShuttingDown, If(shutting_down_, "the node is shutting down"));
+  list_.Check(kDisputed,
+              If(local_.engine->snapshots().disputed(), "a divergence alarm refuses writes"));
+  list_.Check(kLogDiverged,
+              If(status.diverged, "this node has committed entries that its leader lacks"));
+
+  const bool failed = node.storage_failed();
+  list_.Check(kStorageFailed,
+              If(failed, "the Raft log cannot be written: " + status.storage_error));
+  list_.Check(kDiskFull,
+              If(!failed && node.short_of_space(),
+                 node.checkpoints().disk_full()
+                     ? "the disk is almost out of space, so writes that add data are refused"
+                     : "the Raft log is near raft.log-max-bytes and checkpoints fail, so "
+                       "writes that add data are refused"));
+  list_.Check(
+      kLogFull,
+      If(node.checkpoints().log_full(),
+         fmt::format("the Raft log has reached its limit of {}, so writes wait for a checkpoint",
+                     metrics::HumanBytes(node.checkpoints().log_bytes_max()))),
+      {.after_ms = kStallMs});
+
+  std::string busy = If(lua::ScriptWatch::busy(), "a script has exceeded busy-reply-threshold");
+  if (const auto stall = local_.engine->applier().watch().stall(); stall && stall->ms > kStallMs)
+    busy = fmt::format("a command has held up all writes for {} ms: {}", stall->ms, stall->command);
+  list_.Check(kBusy, std::move(busy));
+
+  const int64_t sync_ms = node.log_writer().sync_age_ns() / kNsPerMs;
+  list_.Check(
+      kDiskStalled,
+      If(sync_ms > kStallMs * 2 / 3,
+         fmt::format("the disk of the Raft log has not finished a write for {} ms", sync_ms)));
+  list_.Check(kCheckpointFailed, If(!status.checkpoint_ok, "the last checkpoint has failed"));
+  list_.Check(kRepairing,
+              If(status.repairing, status.log_maybe_truncated
+                                       ? "this node may have lost entries, and does not "
+                                         "vote until a leader has sent them again"
+                                       : "a file of this node is damaged"));
+}
+
+void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& probes,
+                                  int64_t now_ms) {
+  raft::Node& node = local_.node();
+  // A node that refuses clients for another reason has nothing to catch up with yet.
+  const bool in_service =
+      local_.gate->state() == identity::State::kServing && !status.stuck && !status.diverged;
+  const bool caught_up = probes.catch_up.caught_up();
+
+  const std::string progress = MeasureLoading(status, caught_up, now_ms);
+  const bool loading = list_.Check(kLoading, If(in_service, progress),
+                                   {.after_ms = replaying_alone_ ? 0 : kLoadingPauseMs});
+  const bool leaderless = status.leader == raft::kNoNode && !node.ReadAllowed();
+  const bool no_quorum = list_.Check(
+      kNoQuorum,
+      If(in_service && leaderless && !replaying_alone_,
+         local_.engine->disk().repairing()
+             ? "this node has lost data on its disk, and waits for a majority of intact members to "
+               "elect a leader that repairs it"
+             : "no leader is known"),
+      {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms});
+  list_.Check(kCatchingUp, If(in_service && !caught_up && !loading && !no_quorum,
+                              "no leader has confirmed yet that this node's data are current"));
+  list_.Check(kLagging, If(caught_up && probes.late_ms >= kLateMs,
+                           fmt::format("this node applies entries {} s after their commit",
+                                       probes.late_ms / 1000)));
+
+  if (!started_ms_) started_ms_ = now_ms;
+  const bool about_to_serve = now_ms - *started_ms_ < kContactPauseMs || !progress.empty();
+  if (caught_up || !in_service || loading || !about_to_serve) ends_pause_ = true;
+  if (no_quorum || IncomingSnapshot(local_.cluster)) {
+    MutexLock lock(mu_);
+    // Keep the result of a probe that has completed during this check.
+    if (probes_.reads == probes.reads) probes_.catch_up = {};
+  }
+}
+
+std::string HealthCheck::MeasureLoading(const raft::NodeStatus& status, bool caught_up,
+                                        int64_t now_ms) {
+  const std::optional<raft::SnapshotProgress> snapshot = IncomingSnapshot(local_.cluster);
+  const raft::LogIndex end = replaying_alone_ ? status.last_index : status.commit_index;
+  const bool replays = !caught_up && status.applied_index < end && !local_.node().storage_failed();
+  if (!snapshot && !replays && !replaying_alone_) {
+    loading_.reset();
+    return {};
+  }
+  if (!loading_) {
+    loading_ = Loading{
+        .since_ms = now_ms, .since_unix_ms = local_.clock->WallMs(), .from = status.applied_index};
+  }
+  if (snapshot) {
+    loading_->bytes = std::max(snapshot->estimated_bytes, snapshot->bytes_done);
+    loading_->share_done = metrics::Ratio(snapshot->bytes_done, loading_->bytes);
+    return fmt::format("this node has received {} of a snapshot of about {}",
+                       metrics::HumanBytes(snapshot->bytes_done),
+                       metrics::HumanBytes(loading_->bytes));
+  }
+  if (status.applied_index + 1 < status.first_index) return "this node is loading a snapshot";
+  const uint64_t entries = std::max(end, loading_->from) - loading_->from;
+  const uint64_t done = std::min(entries, status.applied_index - loading_->from);
+  const double share_of_log = metrics::Ratio(entries, status.last_index + 1 - status.first_index);
+  loading_->bytes = static_cast<uint64_t>(static_cast<double>(status.log_bytes) * share_of_log);
+  loading_->share_done = metrics::Ratio(done, entries);
+  return fmt::format("this node has replayed {} of {} log entries", done, entries);
+}
+
+// Reports that nothing gets through, unless an earlier row has explained that.
+void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& probes,
+                              int64_t now_ms) {
+  const raft::Proposer::Flow flow = local_.node().proposer().flow();
+  const bool follows = status.leader != raft::kNoNode && status.leader != status.id;
+  const int64_t reads_ms = reads_.Observe(now_ms, /*waiting=*/true, probes.reads);
+  const int64_t writes_ms = writes_.Observe(now_ms, flow.waiting, flow.completed);
+  // A new leader gets the full time to answer, hence the term.
+  const int64_t forwarding_ms =
+      forwarding_.Observe(now_ms, follows, probes.leader_accepts + status.term);
+  const int64_t loop_ms = loop_.Observe(now_ms, /*waiting=*/true, loop_ticks_.load());
+  const int64_t limit_ms =
+      status.applied_index < status.commit_index ? kStallWhileApplyingMs : kStallMs;
+  reads_stalled_ = reads_ms > (reads_stalled_ ? 0 : limit_ms);
+  writes_stalled_ = writes_ms > (writes_stalled_ ? 0 : limit_ms);
+
+  const std::string leader = "the leader, " + Named(status.leader);
+  std::string reads;
+  if (loop_ms > kStallWhileApplyingMs) {
+    reads = fmt::format("a network thread has not served its clients for {} s", loop_ms / 1000);
+  } else if (probes.refused || reads_stalled_) {
+    reads = fmt::format("no read has completed for {} s: ", reads_ms / 1000) +
+            (status.applied_index < status.commit_index
+                 ? "this node has committed entries left to apply"
+             : follows ? leader + ", does not answer, or this node lags behind it"
+                       : "no majority of the members answers this node");
+  }
+  list_.Check(kReadsStalled, If(list_.found().Find(kFailsReads) == nullptr, reads));
+
+  std::string writes;
+  if (follows && forwarding_ms > kStallMs) {
+    writes = probes.leader_fault.empty()
+                 ? "writes through this node do not reach " + leader
+                 : leader + ", cannot accept writes (" + probes.leader_fault + ")";
+  } else if (writes_stalled_) {
+    const bool uncommitted = !follows && status.commit_index < status.last_index;
+    writes = fmt::format("{} for {} s",
+                         uncommitted ? "no majority of the members has stored a write"
+                                     : "writes wait, and none has completed",
+                         writes_ms / 1000);
+  }
+  list_.Check(kWritesStalled, If(list_.found().Find(kUnready) == nullptr, writes));
+}
+
+void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
+  Cluster* const cluster = local_.cluster;
+  const size_t voters_max = cluster != nullptr ? cluster->voters_max() : 0;
+  const size_t voters = status.membership.voters.size();
+  const bool member = local_.gate->state() < identity::State::kUninitialized;
+  std::vector<raft::PeerLinkStats> links;
+  if (cluster != nullptr) links = cluster->transport().stats();
+  {
+    MutexLock lock(mu_);
+    std::erase_if(members_, [&](const auto& known) {
+      const auto link = std::ranges::find(links, known.first, &raft::PeerLinkStats::id);
+      return known.first != status.id && (link == links.end() || !link->connected);
+    });
+  }
+
+  std::vector<std::string> down;
+  std::vector<std::string> behind;
+  for (const raft::Member& other : status.membership.members) {
+    if (!member || other.id == status.id) continue;
+    const auto link = std::ranges::find(links, other.id, &raft::PeerLinkStats::id);
+    const auto progress = std::ranges::find(status.peers, other.id, &raft::Core::PeerProgress::id);
+    if (link == links.end() || !link->connected || link->SilentMs() >= kLateMs) {
+      down.push_back(Named(other.id) + " is down, or cut off from this node");
+    } else if (const auto health = HealthOf(other.id); health && !health->problem.empty()) {
+      behind.push_back(Named(other.id) + " reports " + health->problem);
+    } else if (progress == status.peers.end()) {
+      continue;  // Only the leader knows which entries a member has stored.
+    } else if (progress->state == "snapshot") {
+      behind.push_back(Named(other.id) + " is catching up from a snapshot");
+    } else if (const int64_t lag_ms = cluster->LagOf(*progress, status.last_index).ms;
+               lag_ms >= kLateMs) {
+      behind.push_back(fmt::format("{} lags by {} s", Named(other.id), lag_ms / 1000));
+    }
+  }
+  list_.Check(kNotVoting,
+              If(member && (status.log_maybe_truncated || !HasFinalRole(status, voters_max)),
+                 "this node does not count toward the quorum yet"));
+  list_.Check(kMemberDown, Sentences(down));
+  list_.Check(kMemberBehind, Sentences(behind));
+  list_.Check(kTooFewVoters, If(member && voters < voters_max,
+                                fmt::format("only {} nodes vote, and raft.replication-factor is {}",
+                                            voters, voters_max)));
+}
+
+void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex applied) {
+  const health::Condition* const loading = conditions.Find(kLoading);
+  const health::Condition* const read_fault = conditions.Find(kFailsReads);
+  local_.gate->SetLoading(loading != nullptr ? loading->message : "");
+  local_.gate->SetReadFault(read_fault != nullptr
+                                ? fmt::format("{}: {}", read_fault->kind->name, read_fault->message)
+                                : "");
+  // Clients may come in only now that the gate is set.
+  if (ends_pause_) pauses_clients_ = false;
+
+  const health::Condition* problem = conditions.Find(Severity::kUnavailable);
+  if (problem == nullptr) problem = conditions.Find(kLagging);
+  const health::Condition* const node_fault = conditions.Find(kNodeFault);
+  const bool stops_writes =
+      node_fault != nullptr && node_fault->kind->severity == Severity::kUnavailable;
+  MutexLock lock(mu_);
+  members_[local_.node().id()] = {
+      .ready = conditions.ready(),
+      .fails_reads = read_fault != nullptr,
+      .problem = problem != nullptr ? std::string(problem->kind->name) : "",
+      .applied = applied};
+  node_fault_ = node_fault != nullptr ? node_fault->ToString() : "";
+  const health::Condition* const write_fault =
+      stops_writes ? node_fault : conditions.Find(kWritesStalled);
+  write_fault_ = write_fault != nullptr ? write_fault->message : "";
+}
+
+std::string HealthCheck::node_fault() const {
+  MutexLock lock(mu_);
+  return node_fault_;
+}
+
+std::optional<MemberHealth> HealthCheck::HealthOf(raft::NodeId id) const {
+  MutexLock lock(mu_);
+  const auto found = members_.find(id);
+  return found == members_.end() ? std::nullopt : std::optional(found->second);
+}
+
+// --- statistics ---
+
+void HealthCheck::AddStats(metrics::Report& out) {
+  if (const metrics::Rows rows(out, metrics::kInfoPersistence); rows) {
+    const bool loading = !local_.gate->open() && !local_.gate->fenced();
+    rows.Field("loading", loading);
+    if (loading) AddLoadingStats(rows);
+  }
+  const metrics::Rows rows(out, metrics::kInfoHealth | metrics::kPageRuntime);
+  const metrics::Rows overview(out, metrics::kPageOverview);
+  if (!rows && !overview) return;
+  const health::Conditions conditions = Current();
+  rows.Field("health", conditions.summary());
+  rows.Field("ready", conditions.ready());
+  size_t number = 0;
+  for (const health::Condition& condition : conditions.active) {
+    rows.Field("condition" + std::to_string(number++),
+               fmt::format("name={},severity={},since={}", condition.kind->name,
+                           NameOf(condition.kind->severity), condition.since_unix_ms / 1000));
+  }
+  rows.Gauges(
+      {"kiwi_condition",
+       "1 while a condition holds, and otherwise 0. The severity is unavailable, degraded or "
+       "warning."},
+      [&](metrics::Samples& samples) {
+        for (const health::Kind* kind : conditions.kinds) {
+          samples.Add({{"name", kind->name}, {"severity", NameOf(kind->severity)}},
+                      conditions.Find(*kind) != nullptr);
+        }
+      });
+  overview.Gauges({"kiwi_overview_condition",
+                   "Start time of each condition, in seconds since 1970.", metrics::kFromMs},
+                  [&](metrics::Samples& samples) {
+                    for (const health::Condition& condition : conditions.active) {
+                      samples.Add({{"name", condition.kind->name},
+                                   {"severity", NameOf(condition.kind->severity)},
+                                   {"message", condition.message},
+                                   {"remedy", condition.remedy}},
+                                  condition.since_unix_ms);
+                    }
+                  });
+}
+
+// Adds the fields of a loading Redis, whose estimate is also one second until it knows better.
+void HealthCheck::AddLoadingStats(const metrics::Rows& rows) {
+  MutexLock lock(check_mu_);
+  const Loading progress =
+      loading_.value_or(Loading{.since_ms = NowMs(), .since_unix_ms = local_.clock->WallMs()});
+  const double done = progress.share_done;
+  const double elapsed_s = static_cast<double>(NowMs() - progress.since_ms) / 1000;
+  rows.Field("loading_start_time", progress.since_unix_ms / 1000);
+  rows.Field("loading_total_bytes", progress.bytes);
+  rows.Constant("loading_rdb_used_mem", 0);
+  rows.Field("loading_loaded_bytes",
+             static_cast<uint64_t>(static_cast<double>(progress.bytes) * done));
+  rows.Field("loading_loaded_perc", 100 * done);
+  rows.Field("loading_eta_seconds",
+             done > 0 ? static_cast<int64_t>(elapsed_s * (1 - done) / done) : 1);
 }
 
 }  // namespace kiwi::membership

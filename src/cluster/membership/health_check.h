@@ -1,22 +1,30 @@
-// Decides whether this node can serve reads and writes now. /health shows the result.
+// Keeps this node's list of conditions (base/health/conditions.h), from which the probes, PING,
+// INFO, the Sentinel flags, the metrics and `kiwi-ctl status` are derived (docs/decisions/090).
 //
-// - Reads work if a linearizable read that began within the last second has succeeded. On a
-//   follower that takes a round trip to the leader. A leader needs its lease, or the answers of a
-//   majority.
-// - Writes work if this node's disk accepts them. A leader must also be committing entries. A
-//   follower asks the leader, over the stream that carries its forwarded writes.
+// A list of known causes is never complete, so the check also judges by the outcome:
 //
-// The check sends messages only on demand, and never writes to the log.
+// - Reads work if the node's own linearizable reads complete. It starts one twice a second.
+// - Writes work unless proposals wait and none completes. A follower also asks the leader whether
+//   it accepts writes, over the stream that carries forwarded writes.
+//
+// The question goes to all members, and carries a summary of the sender's own conditions. The check
+// never writes to the log.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
-#include <limits>
-#include <memory>
+#include <functional>
+#include <map>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
+#include <utility>
 
+#include "base/health/conditions.h"
+#include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/thread.h"
 #include "cluster/membership/local_node.h"
 #include "raft/core/types.h"
 
@@ -26,64 +34,143 @@ struct NodeStatus;
 
 namespace kiwi::membership {
 
-// Thread-safe.
-class HealthCheck {
+// A member's summary of its own conditions.
+struct MemberHealth {
+  bool ready = false;
+  bool fails_reads = false;
+  std::string problem;  // The name of the condition that makes it unavailable or late, or empty.
+  raft::LogIndex applied = 0;
+
+  static auto Fields(auto& h) { return std::tie(h.ready, h.fails_reads, h.problem, h.applied); }
+};
+
+// Tells from the latency of reads when a node has caught up. The first read that completes after a
+// long replay does not show that, because more entries were committed meanwhile. So the node
+// catches up in rounds, until one is short. A round that is no shorter than the previous one also
+// ends it: the cluster is then saturated, and waiting longer would not help.
+//
+// Not thread-safe. Times are monotonic.
+class CatchUpTracker {
  public:
-  explicit HealthCheck(const LocalNode& local) : local_(local) {}
-
-  // Describes why this node cannot serve, or returns an empty string if it can. Waits up to half a
-  // second for other nodes and for the applier, so this must not be called from a thread that
-  // applies entries.
-  std::string FindFault();
-  // Describes why this node cannot accept writes, or returns an empty string. Uses only local
-  // knowledge; on the leader, that includes stalled commits. Never blocks.
-  std::string FindLocalFault() const KIWI_EXCLUDES(mu_);
-  // Returns true if this node is ready for clients; /readyz shows the result. The node must know a
-  // leader, must have caught up with it once, and must be either a voter or a learner that stays a
-  // learner because of raft.replication-factor. Unlike FindFault, this ignores later lag, because
-  // heavy load must not take all followers out of service. Waits for at most 50 ms, at most four
-  // times per second.
-  bool IsReady() KIWI_EXCLUDES(mu_);
-  // Measures how long commits have stalled. Call a few times per second on the leader.
-  void ObserveCommits(const raft::NodeStatus& status) KIWI_EXCLUDES(mu_);
-
-  // Builds the reply to a follower's kHealthKind request. If this node cannot accept writes, the
-  // reply says why. Never blocks.
-  std::string Answer(std::string_view question) const;
-  // Handles the leader's reply to a kHealthKind request. Never waits.
-  void OnAnswer(raft::NodeId from, std::string_view answer);
+  bool caught_up() const { return caught_up_; }
+  void OnRead(int64_t asked_ms, int64_t now_ms);
 
  private:
-  static constexpr int64_t kNever = std::numeric_limits<int64_t>::min();
+  bool caught_up_ = false;
+  int64_t round_end_ms_ = 0;
+  std::optional<int64_t> round_ms_;
+};
 
-  // Shared with the read probes, which may finish after the HealthCheck is destroyed.
-  struct ProbeResults {
-    Mutex mu;
-    CondVar changed;
-    // When the most recently answered read probe and write probe were sent, in monotonic time.
-    int64_t read_ns KIWI_GUARDED_BY(mu) = kNever;
-    int64_t write_ns KIWI_GUARDED_BY(mu) = kNever;
-    // The leader that answered the write probe.
-    raft::NodeId write_leader KIWI_GUARDED_BY(mu) = raft::kNoNode;
-    std::string write_fault KIWI_GUARDED_BY(mu);
-  };
+// A replay that ends within this time is only a pause for clients. After it, they get LOADING.
+inline constexpr int64_t kLoadingPauseMs = 1000;
+
+// Thread-safe, except for Start and Stop.
+class HealthCheck {
+ public:
+  // `check_others` adds the rows of the features outside this folder. It runs on any thread that
+  // calls Current, so it must not block or lock the keyspace.
+  HealthCheck(const LocalNode& local, std::function<void(health::ConditionList&)> check_others)
+      : local_(local), check_others_(std::move(check_others)) {}
+
+  // Runs the first check, and starts the thread that repeats it. The Raft node must be open.
+  Status Start();
+  // Stops the thread. The Raft node must stop before this object is destroyed.
+  void Stop() { thread_.Stop(); }
+  void NoteShutdown() { shutting_down_ = true; }
+  // While set, the node counts as loading. For a sole voter that is replaying a long log.
+  void SetReplayingAlone(bool replaying);
+  bool replaying_alone() const { return replaying_alone_; }
+  // Call this several times a second on the first net loop, to show that the loop runs.
+  void NoteLoopTick() { loop_ticks_.fetch_add(1, std::memory_order_relaxed); }
+
+  // Checks all conditions now. Never waits for the disk, the keyspace or another node.
+  health::Conditions Current() KIWI_EXCLUDES(check_mu_, mu_);
+  // Returns true during the first moments after a start, while new clients should wait in the
+  // listen backlog because the node is about to catch up.
+  bool pauses_clients() const { return pauses_clients_; }
+  // Returns the first condition with health::kNodeFault as of the last check, or an empty string.
+  std::string node_fault() const KIWI_EXCLUDES(mu_);
+  // Returns nullopt if the member is unreachable, or runs a version that sends no summary.
+  std::optional<MemberHealth> HealthOf(raft::NodeId id) const KIWI_EXCLUDES(mu_);
+
+  // Handles a member's kHealthKind request, and returns the reply. Never blocks.
+  std::string Answer(raft::NodeId from, std::string_view question) KIWI_EXCLUDES(mu_);
+  // Handles the reply to a kHealthKind request. Never blocks.
+  void OnAnswer(raft::NodeId from, std::string_view answer) KIWI_EXCLUDES(mu_);
+
+  void AddStats(metrics::Report& out) KIWI_EXCLUDES(check_mu_, mu_);
+
+ private:
   class ReadProbe;
+  struct Probes {
+    uint64_t reads = 0;    // Completed read probes.
+    int64_t read_ms = 0;   // When the last one completed.
+    int64_t late_ms = 0;   // How long it took.
+    bool refused = false;  // A read probe was refused, and none has completed since it began.
+    uint64_t leader_accepts = 0;  // Answers in which the leader accepts writes.
+    std::string leader_fault;     // The leader's last answer.
+    CatchUpTracker catch_up;
+  };
+  struct Loading {
+    int64_t since_ms = 0;
+    int64_t since_unix_ms = 0;
+    raft::LogIndex from = 0;
+    uint64_t bytes = 0;  // Estimated.
+    double share_done = 0;
+  };
 
-  std::string FindStuckCommit() const KIWI_EXCLUDES(mu_);
-  bool HasFinalRole() const;
-  // Starts a linearizable read. On a follower, also asks the leader whether it accepts writes. Does
-  // nothing and returns false if the last probes were sent too recently.
-  bool SendProbes(int64_t now_ns, raft::NodeId leader);
+  int64_t NowMs() const;
+  void Tick() KIWI_EXCLUDES(check_mu_, mu_);
+  void ProbeRead(int64_t now_ms) KIWI_EXCLUDES(mu_);
+  void OnReadProbed(int64_t asked_ms, bool completed) KIWI_EXCLUDES(mu_);
+  void AskMembers(int64_t now_ms, const MemberHealth& own);
+
+  void CheckState(const raft::NodeStatus& status) KIWI_REQUIRES(check_mu_);
+  void CheckCatchingUp(const raft::NodeStatus& status, const Probes& probes, int64_t now_ms)
+      KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
+  // Updates loading_, and returns its description, or an empty string if nothing is left to load.
+  std::string MeasureLoading(const raft::NodeStatus& status, bool caught_up, int64_t now_ms)
+      KIWI_REQUIRES(check_mu_);
+  void CheckStalls(const raft::NodeStatus& status, const Probes& probes, int64_t now_ms)
+      KIWI_REQUIRES(check_mu_);
+  void CheckMembers(const raft::NodeStatus& status) KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
+  // Passes the result of a check on to the gate and to the methods that only read it.
+  void Publish(const health::Conditions& conditions, raft::LogIndex applied)
+      KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
+  void AddLoadingStats(const metrics::Rows& rows) KIWI_EXCLUDES(check_mu_);
 
   const LocalNode local_;
-  const std::shared_ptr<ProbeResults> results_ = std::make_shared<ProbeResults>();
-  std::atomic<int64_t> unready_ns_{kNever};  // Monotonic time at which IsReady last found a fault.
+  const std::function<void(health::ConditionList&)> check_others_;
+  std::atomic<bool> shutting_down_{false};
+  std::atomic<bool> replaying_alone_{false};
+  std::atomic<bool> pauses_clients_{true};
+  std::atomic<uint64_t> loop_ticks_{0};
+
+  // Held during a check, which takes the locks of many other components.
+  Mutex check_mu_;
+  health::ConditionList list_ KIWI_GUARDED_BY(check_mu_);
+  std::optional<int64_t> started_ms_ KIWI_GUARDED_BY(check_mu_);
+  bool ends_pause_ KIWI_GUARDED_BY(check_mu_) = false;
+  std::optional<Loading> loading_ KIWI_GUARDED_BY(check_mu_);
+  health::StallTimer reads_ KIWI_GUARDED_BY(check_mu_);
+  health::StallTimer writes_ KIWI_GUARDED_BY(check_mu_);
+  health::StallTimer forwarding_ KIWI_GUARDED_BY(check_mu_);
+  health::StallTimer loop_ KIWI_GUARDED_BY(check_mu_);
+  bool reads_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
+  bool writes_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
+
+  // No other lock is taken while this one is held, so that the Raft threads may take it.
   mutable Mutex mu_;
-  int64_t asked_ns_ KIWI_GUARDED_BY(mu_) = kNever;
-  // stalled_commit_ is the commit index while there are uncommitted entries, and 0 otherwise.
-  // stalled_since_ns_ is the time at which stalled_commit_ last changed.
-  raft::LogIndex stalled_commit_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t stalled_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  Probes probes_ KIWI_GUARDED_BY(mu_);
+  std::map<raft::NodeId, MemberHealth> members_ KIWI_GUARDED_BY(mu_);  // Includes this node.
+  std::string node_fault_ KIWI_GUARDED_BY(mu_);
+  std::string write_fault_ KIWI_GUARDED_BY(mu_);  // The answer of a leader.
+
+  // Only Tick uses these fields.
+  int64_t next_probe_ms_ = 0;
+  int64_t next_question_ms_ = 0;
+  MemberHealth sent_;
+  ServiceThread thread_;
 };
 
 }  // namespace kiwi::membership

@@ -273,7 +273,7 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
     // Start accepting clients before replying: once the caller sees from the reply that this node
     // has data, it will report the node as serving.
     NodeView view = View();
-    if (!local_.gate->open()) UpdateGate(view);
+    if (local_.gate->state() != identity::State::kServing) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
     // Check again: if a join token was accepted meanwhile, view.record may already hold the token
     // for the next start.

@@ -43,12 +43,14 @@ ClusterReport MembershipAdmin::Report(bool tls) {
   report.shard = group.shard;
   report.generation = identity::GenerationNumber(group.generation);
   report.generation_id = group.generation;
-  report.state = identity::NameOf(local_.gate->state());
+  const identity::State state = local_.gate->state();
+  const bool loading = state == identity::State::kServing && local_.gate->loading();
+  report.state = loading ? "loading" : identity::NameOf(state);
   report.raft = {identity_->self().raft_host, identity_->self().raft_port};
   report.node_id = status.id;
   report.leader_id = status.leader;
   report.part = ParticipationOf(status, local_.gate->fenced());
-  report.write_fault = health_->FindLocalFault();
+  report.node_fault = health_->node_fault();
   DescribeMembers(status, tls, &report);
   if (cluster == nullptr) return report;
   for (const raft::SnapshotProgress& snapshot : cluster->transfer().progress()) {
@@ -70,7 +72,8 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
   for (const raft::Member& known : status.membership.members) {
     MemberReport member{.id = known.id,
                         .raft = {known.raft_host, known.raft_port},
-                        .client = {known.client_host, known.ClientPort(tls)}};
+                        .client = {known.client_host, known.ClientPort(tls)},
+                        .health = health_->HealthOf(known.id)};
     if (known.id == status.leader) report->leader_client = member.client;
     const bool voter = raft::Contains(status.membership.voters, known.id);
     member.role = known.id == status.leader ? "leader" : voter ? "voter" : "learner";

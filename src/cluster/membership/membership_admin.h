@@ -2,6 +2,7 @@
 #pragma once
 
 #include <functional>
+#include <optional>
 #include <vector>
 
 #include "base/address.h"
@@ -23,6 +24,7 @@ struct MemberReport {
   bool connected = false;  // Always true for this node itself.
   // The time since the member's last message: 0 for this node, and -1 if unknown.
   int64_t last_contact_ms = -1;
+  std::optional<MemberHealth> health;  // As the member last reported it.
   // Only the leader knows the following fields. On other nodes they are empty or -1.
   std::string state;  // "probe", "replicate" or "snapshot".
   int64_t match = -1;
@@ -43,7 +45,7 @@ struct ClusterReport {
   uint64_t shard = 0;
   uint64_t generation = 0;
   uint64_t generation_id = 0;
-  std::string state;  // The node state, as named by identity::NameOf.
+  std::string state;  // The node state, as named by identity::NameOf, or "loading".
   Address raft;
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0 if no leader is known.
@@ -52,8 +54,7 @@ struct ClusterReport {
   // "removed", "log_diverged" (it has committed entries that the leader lacks), or
   // "log_maybe_truncated" (it may have lost acknowledged writes, and stays out of elections).
   std::string part;
-  // The reason why this node cannot commit writes, if one is known.
-  std::string write_fault;
+  std::string node_fault;  // See HealthCheck::node_fault.
   std::vector<MemberReport> members;
   std::vector<SnapshotReport> snapshots;
 };

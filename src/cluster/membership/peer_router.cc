@@ -99,7 +99,7 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
       return parts_.addresses->OnRecord(from, payload);
     case kHealthKind:
       (void)parts_.transport->SendService(from, kHealthKind | raft::kServiceReply,
-                                          parts_.health->Answer(payload));
+                                          parts_.health->Answer(from, payload));
       return;
     case kHealthKind | raft::kServiceReply:
       return parts_.health->OnAnswer(from, payload);

@@ -39,7 +39,7 @@ inline constexpr raft::ServiceKind kRemovedKind = 4;
 // A member sends its own raft::Member record, or relays the record of a member whose address has
 // changed.
 inline constexpr raft::ServiceKind kMemberKind = 7;
-// A follower asks whether the leader accepts writes.
+// A member sends a summary of its conditions, and asks whether the receiver accepts writes.
 inline constexpr raft::ServiceKind kHealthKind = 8;
 // A member asks how much of the log is on the receiver's disk.
 inline constexpr raft::ServiceKind kSyncedKind = 11;

@@ -18,10 +18,11 @@ ClientAddress ClientAddressOf(const raft::Member& member) {
   return {member.client_host, member.ClientPort(/*tls=*/false), member.client_tls_port};
 }
 
-Roster::Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
-               std::string sentinel_name)
+Roster::Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own,
+               bool cluster_enabled, std::string sentinel_name)
     : local_(local),
       node_(&local.node()),
+      health_(health),
       own_host_(std::move(own.host)),
       own_port_(own.port),
       own_tls_port_(own.tls_port),
@@ -75,6 +76,7 @@ commands::ClusterState Roster::Describe() const {
     node.bus_port = member.raft_port;
     node.leader = member.id == leader;
     node.linked = self;
+    node.loading = health_->HealthOf(member.id).value_or(MemberHealth()).fails_reads;
     if (self) {
       node.offset = status.last_index;
     } else if (node.leader) {
@@ -108,7 +110,8 @@ commands::ClusterState Roster::Describe() const {
     const auto node = find(peer.id);
     if (node == cluster.nodes.end() || peer.id == status.id) continue;
     node->offset = peer.match;
-    node->loading = peer.state == "snapshot" || (peer.learner && peer.match == 0);
+    // A member without data may not have connected yet to report that.
+    node->loading = node->loading || peer.state == "snapshot" || (peer.learner && peer.match == 0);
     // Also use Raft's view of the peer: a leader notices missing heartbeat replies before the
     // transport times out.
     node->failed = node->failed || !peer.recently_active;

@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 
+#include "cluster/membership/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "commands/core/cluster_state.h"
 
@@ -31,8 +32,8 @@ struct LeaderChange {
 class Roster {
  public:
   // `own` is the address at which clients reach this node. `sentinel_name` is the master name in
-  // SENTINEL commands.
-  Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
+  // SENTINEL commands. `health` must outlive the roster.
+  Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own, bool cluster_enabled,
          std::string sentinel_name);
 
   bool cluster_enabled() const { return cluster_enabled_; }
@@ -53,6 +54,7 @@ class Roster {
 
   const LocalNode local_;
   raft::Node* const node_;
+  const HealthCheck* const health_;
   const std::string own_host_;
   std::atomic<int> own_port_;
   std::atomic<int> own_tls_port_;

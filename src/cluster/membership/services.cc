@@ -100,8 +100,8 @@ void AddLinkStats(const raft::PeerLinkStats& link, const metrics::Rows& rows) {
 
 Services::Services(const Dependencies& in)
     : local(in.local),
-      roster(in.local, in.client_address, in.cluster_enabled, in.sentinel_name),
-      health(in.local),
+      health(in.local, in.check_conditions),
+      roster(in.local, &health, in.client_address, in.cluster_enabled, in.sentinel_name),
       identity(in.local, in.self, in.peers, in.audit),
       admin(in.local, &health, &identity, in.request_restart),
       cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
@@ -110,6 +110,7 @@ Services::Services(const Dependencies& in)
       divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
 
 void Services::AddStats(metrics::Report& out) {
+  health.AddStats(out);
   const metrics::Rows rows =
       metrics::Rows(out, metrics::kInfoRaft | metrics::kPageRaft).With("node", local.node().id());
   Cluster* const cluster = local.cluster;

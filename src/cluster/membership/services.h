@@ -35,12 +35,14 @@ struct Services {
     bool cluster_enabled;
     std::string sentinel_name;
     std::function<void()> request_restart;  // Asks for a clean restart of the process.
+    std::function<void(health::ConditionList&)> check_conditions;  // See HealthCheck.
   };
 
   explicit Services(const Dependencies& in);
 
   // Runs the periodic work. Call it several times a second on the first net loop.
   void Tick() {
+    health.NoteLoopTick();
     cluster_watch.Tick();
     isolation_watch.Tick();
     divergence_watch.Tick();
@@ -57,8 +59,8 @@ struct Services {
   void AddStats(metrics::Report& out);
 
   const LocalNode local;
-  Roster roster;
   HealthCheck health;
+  Roster roster;
   IdentityService identity;
   MembershipAdmin admin;
   ClusterWatch cluster_watch;

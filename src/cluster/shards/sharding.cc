@@ -1,5 +1,7 @@
 #include "cluster/shards/sharding.h"
 
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -387,6 +389,35 @@ void AddOverview(const KnownShards& known, const std::vector<NodeHealth>& health
 }
 
 }  // namespace
+
+void CheckShardConditions(Sharding* sharding, health::ConditionList& out) {
+  // The node still serves its own slots, so it must stay in the load balancer.
+  static constexpr health::Kind kShardDown = {
+      "shard-down", health::Severity::kDegraded, health::kNoEffect,
+      "start the members of that shard, or repair the network between the shards"};
+  static constexpr health::Kind kMigrationStuck = {
+      "migration-stuck", health::Severity::kDegraded, health::kNoEffect,
+      "make sure that both shards have leaders, and that these reach each other"};
+  std::vector<std::string> down;
+  std::string stuck;
+  if (sharding != nullptr && sharding->sharded()) {
+    const KnownShards known = sharding->directory().Describe();
+    for (const ShardSummary& summary : known.summaries) {
+      if (!summary.ok && summary.id != known.state->id)
+        down.push_back(
+            fmt::format("shard {} has no leader, or is cut off from this node", summary.id));
+    }
+    for (const Phase phase : {Phase::kReady, Phase::kCommitted}) {
+      for (const Migration* migration : MigrationsIn(*known.state, phase)) {
+        stuck = fmt::format("the slots that shard {} hands over to shard {} are not served",
+                            migration->source, migration->target);
+      }
+    }
+  }
+  // A node that has just started has not heard from the other shards yet.
+  out.Check(kShardDown, fmt::format("{}", fmt::join(down, "; ")), {.after_ms = 3000});
+  out.Check(kMigrationStuck, std::move(stuck), {.after_ms = 10'000});
+}
 
 void AddShardStats(Sharding* sharding, metrics::Report& out) {
   const bool sharded = sharding != nullptr && sharding->sharded();

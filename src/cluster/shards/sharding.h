@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "base/health/conditions.h"
 #include "base/status.h"
 #include "cluster/membership/services.h"
 #include "cluster/shards/balancer/agent.h"
@@ -93,6 +94,9 @@ class Sharding {
 // Adds the sharding statistics to `out`. `sharding` may be null. May be called on any thread, and
 // never blocks.
 void AddShardStats(Sharding* sharding, metrics::Report& out);
+
+// Adds the rows for the conditions of shards. `sharding` may be null. Never blocks.
+void CheckShardConditions(Sharding* sharding, health::ConditionList& out);
 
 }  // namespace kiwi::shards
 

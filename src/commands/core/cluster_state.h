@@ -21,7 +21,7 @@ struct ClusterNode {
   // The Unix time of the member's last message. 0 for the local node, or if none has arrived.
   int64_t heard_ms = 0;
   int64_t lag_s = 0;  // Seconds since heard_ms.
-  // The member is receiving a snapshot, or has no data. Only the leader knows this.
+  // The member runs, but cannot serve reads: it is loading its data, or is cut off from the leader.
   bool loading = false;
   uint64_t offset = 0;  // The member's position in the log. A follower knows only its own position.
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.

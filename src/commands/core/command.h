@@ -259,6 +259,7 @@ enum class Special : uint8_t {
   kTime,         // In a script, returns the time of the log entry.
   kAuth,         // Always carries a password.
   kHello,        // May carry a password.
+  kPing,         // Fails while reads would, because load balancers check a node with it.
   kTracking,     // Subscribes the connection to key invalidation messages.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.

@@ -144,6 +144,7 @@ struct ServerView {
   PubsubView* pubsub = nullptr;
   SharedView* shared = nullptr;  // Null if `sharding` is null.
   std::function<ClusterState()> describe_cluster = {};
+  std::function<bool()> is_loading = [] { return false; };
   std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
 };
 

@@ -80,16 +80,20 @@ std::string_view NameOf(State state) {
   return kNames[static_cast<size_t>(state)];
 }
 
-std::string Condition::ToString() const {
-  constexpr std::array<std::string_view, 5> kAdvice = {
+std::string_view RemedyOf(Advice advice) {
+  constexpr std::array<std::string_view, 5> kRemedies = {
       "",
-      "; run kiwi-ctl create for a new cluster, or kiwi-ctl recover for one that has lost its data",
-      "; kiwi-ctl add makes it a member",
-      "; kiwi-ctl replace ID, with the id that the cluster lists for its address, gives it the "
-      "data",
-      "; if this lasts, run kiwi-ctl recover to see the options",
+      "run kiwi-ctl create for a new cluster, or kiwi-ctl recover for one that has lost its data",
+      "kiwi-ctl add makes it a member",
+      "kiwi-ctl replace ID, with the id that the cluster lists for its address, gives it the data",
+      "if this lasts, run kiwi-ctl recover to see the options",
   };
-  return fmt::format("{}: {}{}", NameOf(state), reason, kAdvice[static_cast<size_t>(advice)]);
+  return kRemedies[static_cast<size_t>(advice)];
+}
+
+std::string Condition::ToString() const {
+  return fmt::format("{}: {}{}{}", NameOf(state), reason, advice == Advice::kNone ? "" : "; ",
+                     RemedyOf(advice));
 }
 
 Condition ConditionOf(const NodeView& node) {

@@ -206,6 +206,9 @@ std::string_view NameOf(State state);
 // can act on the advice.
 enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
 
+// Returns the advice as an instruction for the operator, or an empty string for kNone.
+std::string_view RemedyOf(Advice advice);
+
 struct Condition {
   State state = State::kServing;
   std::string reason;

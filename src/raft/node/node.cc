@@ -64,6 +64,11 @@ void Node::SetPeers(Peers* peers) {
 }
 
 Status Node::Start() {
+  KIWI_RETURN_IF_ERROR(Open());
+  return ServeAlone().status();
+}
+
+Status Node::Open() {
   KIWI_RETURN_IF_ERROR(driver_.Open(peers_));
   if (Status opened = applier_.Open(); !opened.ok() && !poison_.holds()) return opened;
   KIWI_RETURN_IF_ERROR(persister_.Start(peers_));
@@ -73,16 +78,14 @@ Status Node::Start() {
        .schedule_apply = [this] { schedule_apply_(false); },
        .resume_writes = [this] { writer_.Wake(); }}));
   KIWI_RETURN_IF_ERROR(StartThread("kiwi-tick", &tick_thread_, [this] { RunTicks(); }));
-  KIWI_RETURN_IF_ERROR(ServeAlone());
   if (peers_ == nullptr) return {};
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// If this node is the sole voter, waits until it has become leader and applied its log. Returns
-// early if there are other voters, or if the node needs an operator. If the disk is full, returns
-// as soon as reads can be served; the node becomes leader once there is space again.
-Status Node::ServeAlone() {
-  const LogIndex replay_from = applied_index();
+// If the disk is full, this returns as soon as reads can be served; the node becomes leader once
+// there is space again.
+Result<bool> Node::ServeAlone(int64_t patience_ms) {
+  const int64_t deadline_ns = SystemClock().MonotonicNs() + patience_ms * 1'000'000;
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
@@ -92,22 +95,24 @@ Status Node::ServeAlone() {
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
-    if (!alone || driver_.retired() || poison_.waits()) return {};
+    if (!alone || driver_.retired() || poison_.waits()) return true;
     if (const Status failure = driver_.storage_status(); !failure.ok()) {
       if (failure.code() != StatusCode::kNoSpace)
         return failure.WithContext("cannot write this node's vote to the Raft log");
       driver_.Update([](Core& core) { core.CommitAlone(); });
-      if (ReadAllowed() && applied_index() >= reads_.commit_index()) return {};
+      if (ReadAllowed() && applied_index() >= reads_.commit_index()) return true;
     } else if (is_leader() && ReadAllowed() && applied_index() >= last_index) {
       break;
     }
+    if (SystemClock().MonotonicNs() > deadline_ns) return false;
     persister_.Flush();
-    applier_.ApplyAll();
-    if (!is_leader() || poison_.holds()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    const LogIndex applied = applied_index();
+    applier_.ApplyCommitted(MayBlock::kYes);
+    if (applied_index() == applied) std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   KIWI_LOG(kInfo, "this node leads, as the only voter node={} applied={} replayed={}", id(),
-           applied_index(), applied_index() - replay_from);
-  return {};
+           applied_index(), applied_index() - options_.core.applied);
+  return true;
 }
 
 void Node::RunTicks() {

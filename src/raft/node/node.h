@@ -77,7 +77,7 @@ struct NodeStatus {
   uint64_t scrubs = 0;
 };
 
-// Any thread may call the methods after Start, unless they say otherwise.
+// Any thread may call the methods after Open, unless they say otherwise.
 class Node {
  public:
   // The pointers must outlive the node. For `resume_log` and `flush_log`, see LogPersister::Parts.
@@ -95,10 +95,15 @@ class Node {
   // threads.
   void SetPeers(Peers* peers);
 
-  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole
-  // log before this returns, unless a poison record stops it. The election waits for an election
-  // timeout if another node may hold a lease. Returns kConfig if the log names other members but
-  // SetPeers was not called.
+  // Opens the core and starts the threads. Returns kConfig if the log names other members but
+  // SetPeers was not called. Call ServeAlone next.
+  Status Open();
+  // If this node is the sole voter, waits until it has elected itself and applied its whole log,
+  // unless a poison record stops it. The election waits for an election timeout if another node may
+  // hold a lease. Returns false if `patience_ms` has passed first; the caller must then call this
+  // again.
+  Result<bool> ServeAlone(int64_t patience_ms = INT32_MAX);
+  // Calls Open and ServeAlone.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   void Stop();
@@ -146,8 +151,8 @@ class Node {
   std::optional<Member> FindMember(NodeId id) const;
   NodeStatus GetStatus() const;
   ClusterStats GetStats() const;
-  // Adds the node's INFO fields and metrics. Until the first checkpoint, rdb_last_save_time is
-  // `started_unix_ms`, as in Redis.
+  // Adds the node's INFO fields and metrics. Until the first checkpoint, checkpoint_last_time is
+  // `started_unix_ms`.
   void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---
@@ -166,7 +171,6 @@ class Node {
   const LogWriter& log_writer() const { return writer_; }
 
  private:
-  Status ServeAlone();
   void RunTicks();
 
   const NodeOptions options_;

@@ -115,6 +115,13 @@ class Proposer final : public ForwardedProposals {
   uint64_t entries_proposed() const { return entries_proposed_.load(); }
   size_t forwarded_bytes() const KIWI_EXCLUDES(mu_);
   size_t CountAppended() const KIWI_EXCLUDES(mu_);
+  struct Flow {
+    // A proposal is queued, forwarded or uncommitted. Bulk proposals that are held on purpose do
+    // not count.
+    bool waiting = false;
+    uint64_t completed = 0;  // Rises whenever one of this node's proposals is committed.
+  };
+  Flow flow() const KIWI_EXCLUDES(mu_);
 
   // --- For the driver, under the core's lock ---
   // Turns queued proposals into one entry, or forwards them in one message. Only the thread that
@@ -190,6 +197,7 @@ class Proposer final : public ForwardedProposals {
   mutable Mutex mu_;
   ProposalTracker tracker_ KIWI_GUARDED_BY(mu_);
   PriorityThrottle throttle_ KIWI_GUARDED_BY(mu_);
+  uint64_t completed_ KIWI_GUARDED_BY(mu_) = 0;
   Random random_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> leaderless_since_ns_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> leader_disk_failed_since_ns_ KIWI_GUARDED_BY(mu_);

@@ -109,6 +109,8 @@ def test_nodes_with_different_files_agree():
     servers = cluster.servers
     wait_until("all have the settings of the first leader's file", lambda: len(
         {setting(s, name) for s in servers for name in ("databases", "hash-max-listpack-value")}) == 1)
+    wait_until("the nodes whose files differ say so",
+               lambda: sum("settings-not-in-force" in server.conditions() for server in servers) == 2)
     for number, server in enumerate(servers):
         assert server.command("CONFIG", "SET", "databases", 21 + number) == "OK"
         wait_until("a change holds everywhere",

@@ -177,7 +177,8 @@ def test_kiwi_ctl_status_fails_while_writes_cannot_commit(start_cluster, all_dis
     with leader.client() as writer:
         writer.send(encode("SET", "key", "value"))
         wait_until("the status fails",
-                   lambda: (shown := status()).returncode == 1 and "cannot commit writes" in shown.stderr, 30, 0.2)
+                   lambda: (shown := status()).returncode == 1 and "unavailable: writes-stalled" in shown.stdout,
+                   30, 0.2)
     for node in cluster.servers:
         node.kill()
 

@@ -236,4 +236,4 @@ def test_each_state_has_one_name_everywhere(start_cluster, cause):
     samples = scrape(node.metrics_port)["kiwi_node_state"].samples
     assert [dict(labels)["state"] for (_, labels), number in samples.items() if number] == [state]
     status = ctl("status", node=node)
-    assert status.returncode in (1, 3) and f" {state}: " in status.stderr
+    assert status.returncode in (1, 3) and f"unavailable: {state} on node" in status.stdout

@@ -181,7 +181,7 @@ def test_a_one_way_partition_fails_the_health_check(start_cluster):
         wait_until("it is not healthy", lambda: health(follower)[0] == 503)
         for other in cluster.servers:
             if other is not follower:
-                wait_until("the others are healthy", lambda s=other: health(s) == (200, "ok"))
+                wait_until("the others serve", lambda s=other: health(s)[0] == 200)
         assert not isinstance(follower.ask("FAULT.CLEAR"), RespError)
         wait_until("it is healthy again", lambda: health(follower) == (200, "ok"))
     # A leader that loses the others.

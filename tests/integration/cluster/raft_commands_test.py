@@ -27,10 +27,10 @@ def test_status_shows_the_members_as_they_were_added(cluster):
     learner = as_dict(status["members"][-1])
     assert learner.pop("id") == 4
     assert learner | {"address": f"127.0.0.1:{port}", "client_address": "", "role": "learner", "match": 0,
-                      "last_contact_ms": -1, "connected": "no"} == learner
+                      "last_contact_ms": -1, "connected": "no", "applied": -1, "ready": ""} == learner
     fields = dict(field.split("=") for field in text["member4"].split(","))
     assert list(fields) == list(learner) == ["address", "client_address", "role", "state", "match", "lag_entries",
-                                             "lag_ms", "last_contact_ms", "connected"]
+                                             "lag_ms", "last_contact_ms", "connected", "applied", "ready"]
     assert all(fields[name] == str(learner[name]) for name in ("address", "role", "match", "connected"))
 
     change(leader, "REMOVE", 4)

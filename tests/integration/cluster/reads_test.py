@@ -175,7 +175,7 @@ def test_isolated_followers_answer_reads_by_level(cluster):
         assert latest - cut > 0.3, f"it was served for {latest - cut:.2f} s only"
         assert reply.startswith("MASTERDOWN "), reply
         # Each connection has its own bound, so the same data may be fresh enough for only one of them.
-        assert node.ask("PING") == "PONG", "what reads nothing"
+        assert node.ask("ECHO", "x") == b"x", "a command that reads nothing"
         assert anyhow.command("GET", "news") == b"old", "a read of any age"
         assert anyhow.pipeline([("MULTI",), ("GET", "news"), ("EXEC",)])[-1] == [b"old"], "in MULTI"
         replies = bounded.pipeline([("CLIENT", "CONSISTENCY", "BOUNDED", 86400000), ("GET", "news")])
@@ -184,6 +184,7 @@ def test_isolated_followers_answer_reads_by_level(cluster):
         assert isinstance(reply, RespError) and reply.startswith("LOADING"), reply
         reply = anyhow.command("SET", "news", "mine")
         assert isinstance(reply, RespError), f"a write on a cut-off node: {reply}"
+        assert anyhow.command("PING") == "PONG", "PING fails only where reads do"
         assert anyhow.command("GET", "news") == b"old", "a read of any age"
         assert node.status()["reads_stale_refused"] > refused
 

@@ -1,6 +1,7 @@
 """ACL users: the replies of Valkey, on one node and on three, through restarts and snapshots."""
 import contextlib
 import hashlib
+import re
 
 import pytest
 
@@ -368,30 +369,31 @@ def test_a_cluster_has_one_password():
 
 
 def unapplied_users(server):
-    return value(scrape(server.metrics_port), "kiwi_acl_unapplied_users")
+    """Returns the users that the condition users-not-in-force names, as text."""
+    return re.sub(r".* ACL users? ", "", server.conditions().get("users-not-in-force", ""))
 
 
 def test_a_restart_reports_a_changed_acl_file_until_it_is_loaded(tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("user kept on >a\nuser changed on >old\nuser removed on >a\n")
-    with Cluster({"aclfile": file} | STEADY, metrics=True) as cluster:
+    with Cluster({"aclfile": file} | STEADY) as cluster:
         wait_until("the users are stored", lambda: all(server.ask("AUTH", "kept", "a") == "OK"
                                                        for server in cluster.servers))
-        assert [unapplied_users(server) for server in cluster.servers] == [0, 0, 0]
+        assert [unapplied_users(server) for server in cluster.servers] == ["", "", ""]
         file.write_text("user kept on >a\nuser changed on >new\nuser added on >a\n")
         restarted, other = cluster.followers()
         restarted.stop()
         restarted.start()
-        wait_until("the node reports three users", lambda: unapplied_users(restarted) == 3)
+        wait_until("the node reports three users", lambda: unapplied_users(restarted) == "added, changed, removed")
         assert "user=removed" in restarted.log_tail(100)
         wait_until("status names them",
-                   lambda: "not in force: added, changed, removed" in ctl("status", node=other).stdout)
+                   lambda: "ACL users added, changed, removed" in ctl("status", node=other).stdout)
 
         succeeded(ctl("load-users", "--yes", node=other))
-        wait_until("the report ends", lambda: unapplied_users(restarted) == 0)
+        wait_until("the report ends", lambda: not unapplied_users(restarted))
         assert restarted.command("ACL", "USERS") == [b"added", b"changed", b"default", b"kept"]
         assert restarted.command("AUTH", "changed", "old").startswith("WRONGPASS")
-        assert "not in force" not in succeeded(ctl("status", node=other))
+        assert "users-not-in-force" not in succeeded(ctl("status", node=other))
 
 
 @pytest.mark.parametrize("configured", [{"requirepass": "another"}, {}], ids=["changed", "removed"])
@@ -405,19 +407,20 @@ def test_a_restart_reports_a_password_that_is_not_in_force(configured):
         server.start(wait=False)
         for line in ("ready to accept connections", "user=default"):
             wait_until(f"the node logs {line!r}", lambda line=line: line in server.log.read_text()[earlier:])
-        wait_until("the metric counts it", lambda: unapplied_users(server) == 1)
+        wait_until("the metric counts it", lambda: value(scrape(server.metrics_port), "kiwi_condition",
+                                                         name="users-not-in-force", severity="warning"))
 
 
 def test_a_single_node_reports_a_saved_user_that_has_left_its_file(tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("")
-    with Cluster({"aclfile": file}, size=1, metrics=True) as cluster:
+    with Cluster({"aclfile": file}, size=1) as cluster:
         server = cluster.servers[0]
-        assert server.command("ACL", "SETUSER", "later", "on") == "OK" and unapplied_users(server) == 0
+        assert server.command("ACL", "SETUSER", "later", "on") == "OK" and not unapplied_users(server)
         server.stop()
         server.start()
-        assert unapplied_users(server) == 1
-        assert server.command("ACL", "SAVE") == "OK" and unapplied_users(server) == 0
+        assert unapplied_users(server) == "later"
+        assert server.command("ACL", "SAVE") == "OK" and not unapplied_users(server)
 
 
 def test_requirepass_holds_for_an_acl_file_without_the_default_user():

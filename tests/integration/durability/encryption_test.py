@@ -170,7 +170,7 @@ def test_a_node_warns_of_a_lost_key_and_rotates_away_from_it(tmp_path, start_nod
     wait_until("the node warns", lambda: warns() and "could not start this node again" in node.log.read_text())
     assert "there is no key" in ctl("rotate-key", node=node).stderr
     write_keys(node.args[KEY_FILE], NEW)
-    wait_until("it names the key", lambda: key_id(OLD) in node.status()["warnings"])
+    wait_until("it names the key", lambda: key_id(OLD) in node.conditions().get("key-source-failed", ""))
     succeeded(ctl("rotate-key", node=node))
     wait_until("the warning ends", lambda: not warns())
     node.kill()
@@ -184,7 +184,7 @@ def test_status_names_a_follower_that_could_not_start_again(tmp_path):
     node = cluster.start().followers()[0]
     node.args[KEY_FILE].unlink()
     wait_until("status names it",
-               lambda: f"node {node.id}: it could not start again" in ctl("status", node=cluster.leader()).stdout)
+               lambda: f"key-source-failed on node {node.id} " in ctl("status", node=cluster.leader()).stdout)
 
 
 def test_a_hanging_key_check_does_not_hold_up_the_shutdown(tmp_path, start_node):

@@ -90,6 +90,8 @@ class Rounds:
         # With the file layer, a kill acts as a power cut. Without it, the timing is realistic.
         layer = moment in ("staged", "checkpoint") or self.chance.random() < 0.5
         receiver.args["fault.file-layer"] = "yes" if layer else "no"
+        # The receiver would let no client in before a transfer as short as this one has ended.
+        ok(leader.command("CONFIG", "SET", "raft.snapshot-bytes-per-second", BYTES_PER_SECOND // 16))
         receiver.start(wait=False)
         killed = self.strike(moment, leader, receiver, lines, layer)
         if quiet:
@@ -128,9 +130,10 @@ class Rounds:
     def strike(self, moment, leader, receiver, lines, layer):
         """Waits for the moment; returns who was killed."""
         chance = self.chance
-        wait_until("the receiver answers", receiver.answers, 30, 0.002)
+        wait_until("the receiver answers", lambda: receiver.ask("PING"), 30, 0.002)
         if layer and moment in ("staged", "checkpoint"):
             ok(receiver.command("FAULT.INJECT", "slow-disk", SLOW_SYNC_MS))
+        ok(leader.command("CONFIG", "SET", "raft.snapshot-bytes-per-second", BYTES_PER_SECOND))
         if moment in ("chunks", "sender", "both", "leadership"):
             lines.wait("receiving a snapshot")
             part = chance.uniform(0, 0.9)

@@ -362,7 +362,8 @@ def test_a_node_without_a_leader_is_unhealthy(cluster):
     for server in cluster.servers:
         if server is not lonely:
             server.kill()
-    wait_until("it misses the leader", lambda: get(port, "/health") == (503, "no leader is known\n"), pause=0.1)
+    wait_until("it misses the leader",
+               lambda: "no-quorum: no leader is known" in str(unhealthy(port)), pause=0.1)
     lonely.stop()
     assert "work unfinished" not in lonely.log_tail()
 

@@ -82,7 +82,8 @@ def test_systemd_hears_of_the_start_and_the_stop(tmp_path, monkeypatch):
         systemd.bind("\0" + name)
         systemd.settimeout(PROCESS_SECONDS)
         server = Server({"supervised": "systemd", "daemonize": "yes", "pidfile": pidfile}).start()
-        assert systemd.recv(100) == b"READY=1"
+        while (message := systemd.recv(100)) != b"READY=1":
+            assert message.startswith(b"EXTEND_TIMEOUT_USEC=")
         assert int(pidfile.read_text()) == server.process.pid
         server.stop()
         assert systemd.recv(100) == b"STOPPING=1"

@@ -376,6 +376,7 @@ def test_a_backup_needs_few_rights(start_shards, folder):
 
     def run(user, *words):
         return ctl("--user", user, "--password", "secret", *words, node=shards.servers[0])
-    assert "only one shard" in refusal(run("monitor", "status"))
+    partial = run("monitor", "status")
+    assert partial.returncode == 1 and "only one shard" in partial.stdout, partial
     succeeded(run("monitor", "status", "--local"))
     succeeded(run("backup", "backup", folder))

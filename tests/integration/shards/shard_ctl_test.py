@@ -124,7 +124,8 @@ def test_status_and_other_commands_say_which_shards_they_cover(start_shards):
 
     first.kill()
     down = ctl("--timeout", 1, "status", node=second)
-    assert down.returncode == 1 and "shard 1: " in down.stderr and re.search("^1 +down", down.stdout, re.M), down
+    assert down.returncode == 1 and "unreachable on shard 1: " in down.stdout, down
+    assert re.search("^1 +down", down.stdout, re.M), down
     succeeded(ctl("status", "--local", node=second))
 
 

@@ -357,6 +357,6 @@ def test_status_tells_healthy_degraded_and_down_apart(start_cluster):
     assert await_health("healthy", 0).stdout.count("connected") == 3
     first.kill()
     degraded = await_health("degraded", 3)
-    assert f"node {first.id} is down" in degraded.stderr and re.search(rf"^{first.id} .* down ", degraded.stdout, re.M)
+    assert f"node {first.id} is down" in degraded.stdout and re.search(rf"^{first.id} .* down ", degraded.stdout, re.M)
     second.kill()
     await_health("down", 1)

@@ -89,7 +89,7 @@ def test_quorum_loss_is_reported(tmp_path):
         node = f"127.0.0.1:{cluster.ports[left]}"
         wait_until("the node has lost its leader", lambda: b"raft_leader_id:0" in cluster.say(left, "INFO", "raft"))
         shown = ctl("--node", node, "status")
-        assert shown.returncode == 1 and "no leader" in shown.stdout and "no leader is known" in shown.stderr, shown
+        assert shown.returncode == 1 and "no leader," in shown.stdout and "no leader is known" in shown.stdout, shown
         assert "the cluster is down" in shown.stdout
         shown = ctl("--node", node, "status", "--json")
         assert shown.returncode == 1 and json.loads(shown.stdout)["leader_id"] == 0, shown

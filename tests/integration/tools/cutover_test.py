@@ -97,7 +97,7 @@ def test_a_shard_that_announces_the_address_of_another_is_not_mistaken_for_it(st
     second.stop()
     second.args["cluster-announce-port"] = first.port
     second.start()
-    wait_until("status notices it", lambda: "another shard answers" in ctl("--timeout", 1, "status", node=first).stderr)
+    wait_until("status notices it", lambda: "another shard answers" in ctl("--timeout", 1, "status", node=first).stdout)
 
 
 def test_a_master_that_announces_the_address_of_another_is_refused(node, start_reference):

@@ -75,7 +75,7 @@ Vitals VitalsMeter::Read() const {
     vitals = measured_;
   }
   const membership::ClusterReport cluster = membership_.Report(/*tls=*/false);
-  vitals.fault = cluster.write_fault;
+  vitals.fault = cluster.node_fault;
   if (cluster.leader_id != cluster.node_id) return vitals;
   for (const membership::MemberReport& member : cluster.members) {
     if (member.id != cluster.node_id) vitals.followers.push_back(VitalsOfFollower(member));

@@ -1,0 +1,183 @@
+#include "ctl/findings.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
+#include <algorithm>
+#include <functional>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+namespace kiwi::ctl {
+namespace {
+
+using client::Value;
+using health::Severity;
+
+// Version 0.9 has no conditions, but a rolling upgrade needs to know when its nodes serve.
+std::vector<Finding> ConditionsOfOldNode(const Value& status) {
+  std::vector<Finding> found;
+  const auto add = [&found](const char* name, Severity severity, const std::string& message) {
+    if (!message.empty()) found.push_back({name, severity, message, "see the node's log"});
+  };
+  add("fault", Severity::kUnavailable, status["write_fault"].text);
+  add("no-quorum", Severity::kUnavailable,
+      health::If(status["leader_id"].text == "0", "no leader is known"));
+  add("storage", Severity::kDegraded, status["storage_error"].text);
+  for (const Value& member : status["members"].items) {
+    add("member-down", Severity::kDegraded,
+        health::If(!IsReachable(member),
+                   "node " + member["id"].text + " is down, or cut off from this node"));
+  }
+  add("warning", Severity::kWarning, status["warnings"].text);
+  return found;
+}
+
+Severity SeverityNamed(const std::string& name) {
+  for (const Severity severity : {Severity::kWarning, Severity::kUnavailable}) {
+    if (name == NameOf(severity)) return severity;
+  }
+  return Severity::kDegraded;
+}
+
+// Returns text such as "node 1, 2 of shard 3", or an empty string for the cluster as a whole.
+std::string PlaceOf(const std::string& shard, const std::vector<std::string>& nodes) {
+  if (nodes.empty()) return shard;
+  return fmt::format("node{} {}{}{}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "),
+                     shard.empty() ? "" : " of ", shard);
+}
+
+std::string DescribeAge(int64_t seconds) {
+  if (seconds < 120) return fmt::format("{} s", seconds);
+  if (seconds < 7200) return fmt::format("{} min", seconds / 60);
+  return fmt::format("{} h", seconds / 3600);
+}
+
+// Returns why a member keeps a rolling restart from continuing, or an empty string. `own` is its
+// reply to RAFT.STATUS. If that is null, the leader's `entry` for the member must do.
+std::string ProblemOf(const Value& entry, const Value* own) {
+  if (!IsReachable(entry)) return "it is down, or cut off from the leader";
+  if (own == nullptr)
+    return health::If(entry["ready"].text != "yes",
+                      "it does not answer, and is not known to be ready");
+  const std::vector<Finding> conditions = ConditionsOf(*own);
+  if (!conditions.empty() && conditions.front().severity == Severity::kUnavailable)
+    return conditions.front().message;
+  return health::If((*own)["ready"].text == "no", "it does not count toward the quorum yet");
+}
+
+}  // namespace
+
+bool IsReachable(const Value& member) {
+  constexpr int64_t kSilenceMsMax = 5000;
+  return member["connected"].text == "yes" && member["last_contact_ms"].number() < kSilenceMsMax;
+}
+
+std::vector<Finding> ConditionsOf(const Value& status) {
+  if (!status["conditions"].list) return ConditionsOfOldNode(status);
+  std::vector<Finding> found;
+  for (const Value& each : status["conditions"].items) {
+    found.push_back({each["name"].text, SeverityNamed(each["severity"].text), each["message"].text,
+                     each["remedy"].text, each["since_unix_ms"].number()});
+  }
+  return found;
+}
+
+void Findings::AddGroup(const std::string& shard, const Value& status,
+                        const std::map<std::string, Value>& members) {
+  std::map<std::string, const Value*> nodes = {{status["node_id"].text, &status}};
+  for (const auto& [id, own] : members) nodes.emplace(id, &own);
+  for (const auto& [id, own] : nodes) {
+    for (Finding& finding : ConditionsOf(*own)) {
+      if (own == &status && finding.severity == Severity::kUnavailable && outage_.empty())
+        outage_ = PlaceOf(shard, {id}) + ": " + finding.message;
+      finding.shard = shard;
+      finding.nodes = {id};
+      Merge(std::move(finding));
+    }
+  }
+  for (const Value& entry : status["members"].items) {
+    const auto asked = nodes.find(entry["id"].text);
+    const Value* const own = asked != nodes.end() ? asked->second : nullptr;
+    members_.push_back(
+        {.shard = shard,
+         .node = entry["id"].text,
+         .applied = (own != nullptr ? (*own)["applied_index"] : entry["applied"]).number(),
+         .commit = status["commit_index"].number(),
+         .problem = ProblemOf(entry, own)});
+  }
+}
+
+void Findings::Add(Finding finding) {
+  if (finding.severity == Severity::kUnavailable && outage_.empty())
+    outage_ = (finding.shard.empty() ? "" : finding.shard + ": ") + finding.message;
+  Merge(std::move(finding));
+}
+
+void Findings::Merge(Finding finding) {
+  const auto same = std::ranges::find_if(findings_, [&finding](const Finding& other) {
+    return other.name == finding.name && other.message == finding.message &&
+           other.shard == finding.shard;
+  });
+  if (same == findings_.end()) {
+    const auto milder =
+        std::ranges::upper_bound(findings_, finding.severity, std::greater(), &Finding::severity);
+    findings_.insert(milder, std::move(finding));
+    return;
+  }
+  same->nodes.insert(same->nodes.end(), finding.nodes.begin(), finding.nodes.end());
+  same->since_unix_ms = std::min(same->since_unix_ms, finding.since_unix_ms);
+}
+
+int Findings::exit_code() const {
+  if (!outage_.empty()) return kExitFailed;
+  return findings_.empty() || findings_.front().severity == Severity::kWarning ? 0 : kExitDegraded;
+}
+
+const char* Findings::verdict() const {
+  const int code = exit_code();
+  return code == kExitFailed ? "down" : code == kExitDegraded ? "degraded" : "healthy";
+}
+
+std::string Findings::Unsettled(std::map<std::string, int64_t>* commits) const {
+  if (!outage_.empty()) return outage_;
+  for (const Progress& member : members_) {
+    // Under load no member is ever at the latest commit, so the goal stays where it first was.
+    int64_t& goal = commits->try_emplace(member.shard, member.commit).first->second;
+    goal = std::min(goal, member.commit);
+    const std::string node = PlaceOf(member.shard, {member.node});
+    if (!member.problem.empty()) return node + ": " + member.problem;
+    if (member.applied < goal)
+      return fmt::format("{}: it has {} entries left to apply", node, goal - member.applied);
+  }
+  return {};
+}
+
+std::string Findings::Text(int64_t now_unix_ms) const {
+  std::string text;
+  for (const Finding& finding : findings_) {
+    const std::string place = PlaceOf(finding.shard, finding.nodes);
+    const int64_t age_s = std::max<int64_t>(0, now_unix_ms - finding.since_unix_ms) / 1000;
+    text += fmt::format("{}: {}{}{}: {}\n  remedy: {}\n", NameOf(finding.severity), finding.name,
+                        place.empty() ? "" : " on " + place,
+                        finding.since_unix_ms == 0 ? "" : " for " + DescribeAge(age_s),
+                        finding.message, finding.remedy);
+  }
+  return text;
+}
+
+Json Findings::ToJson() const {
+  Json list = Json::array();
+  for (const Finding& finding : findings_) {
+    list.push_back({{"name", finding.name},
+                    {"severity", NameOf(finding.severity)},
+                    {"shard", finding.shard},
+                    {"nodes", finding.nodes},
+                    {"since_unix_ms", finding.since_unix_ms},
+                    {"message", finding.message},
+                    {"remedy", finding.remedy}});
+  }
+  return list;
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,72 @@
+// Collects the conditions that the nodes of a cluster report, and derives from them the verdict of
+// `kiwi-ctl status`. Only what no node can know, such as that none answers, is judged here.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/health/conditions.h"
+#include "ctl/output.h"
+
+namespace kiwi::ctl {
+
+struct Finding {
+  std::string name;
+  health::Severity severity = health::Severity::kWarning;
+  std::string message;
+  std::string remedy;
+  int64_t since_unix_ms = 0;            // 0 if unknown.
+  std::string shard = {};               // Such as "shard 2". Empty without shards.
+  std::vector<std::string> nodes = {};  // The ids of the nodes that report it.
+};
+
+// Returns the conditions in a node's reply to RAFT.STATUS, the most severe first.
+std::vector<Finding> ConditionsOf(const client::Value& status);
+
+// Not thread-safe.
+class Findings {
+ public:
+  // Adds the conditions of one Raft group. `status` is the reply to RAFT.STATUS of its leader, or
+  // of another member if there is none. `members` has the replies of the other nodes, by node id.
+  void AddGroup(const std::string& shard, const client::Value& status,
+                const std::map<std::string, client::Value>& members);
+  // Adds a finding of kiwi-ctl itself. An unavailable one means that the cluster is down.
+  void Add(Finding finding);
+
+  // Returns "down" if some writes cannot commit, "degraded" if any other condition is worse than a
+  // warning, and otherwise "healthy".
+  const char* verdict() const;
+  // Returns 0, kExitDegraded or kExitFailed.
+  int exit_code() const;
+
+  // Returns why a member does not serve, or has not applied what was committed when `commits` was
+  // first filled. Returns an empty string if another member may be restarted now. `commits` carries
+  // state from one call to the next, and starts empty.
+  std::string Unsettled(std::map<std::string, int64_t>* commits) const;
+
+  // Formats each finding with its remedy, the most severe first.
+  std::string Text(int64_t now_unix_ms) const;
+  Json ToJson() const;
+
+ private:
+  struct Progress {
+    std::string shard;
+    std::string node;
+    int64_t applied = 0;
+    int64_t commit = 0;  // Of the leader.
+    std::string problem;
+  };
+
+  void Merge(Finding finding);
+
+  std::vector<Finding> findings_;
+  std::vector<Progress> members_;
+  std::string outage_;  // The first reason why the cluster is down.
+};
+
+// Returns true if the node that lists `member` in its reply to RAFT.STATUS is connected to it.
+bool IsReachable(const client::Value& member);
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,161 @@
+#include "server/conditions.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "cluster/shards/sharding.h"
+#include "request/engine.h"
+#include "server/components.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::server {
+namespace {
+
+using health::If;
+using health::kNoEffect;
+using health::Severity;
+
+constexpr health::Kind kTooFewReplicas = {
+    "too-few-replicas", Severity::kUnavailable, health::kUnready,
+    "start the missing members, or lower min-replicas-to-write with CONFIG SET"};
+
+// The operator has asked for these refusals, so they take no node out of a load balancer.
+constexpr health::Kind kMaxmemory = {
+    "maxmemory", Severity::kDegraded, kNoEffect,
+    "delete keys, raise maxmemory, or choose a maxmemory-policy that evicts"};
+constexpr health::Kind kPaused = {"paused", Severity::kDegraded, kNoEffect,
+                                  "wait for the timeout, or run CLIENT UNPAUSE"};
+constexpr health::Kind kReadOnly = {"read-only", Severity::kDegraded, kNoEffect,
+                                    "run CONFIG SET network.read-only no"};
+constexpr health::Kind kMaxClients = {"maxclients", Severity::kDegraded, kNoEffect,
+                                      "close idle connections, or raise maxclients"};
+constexpr health::Kind kOverloaded = {
+    "overloaded", Severity::kDegraded, kNoEffect,
+    "reduce the load; INFO runtime shows why requests have failed"};
+
+constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
+                                   "enlarge the disk, or remove other files"};
+constexpr health::Kind kKeySourceFailed = {
+    "key-source-failed", Severity::kDegraded, kNoEffect,
+    "restore the key file or command before any restart, because the node may hold the only copy "
+    "of its master key"};
+constexpr health::Kind kCertificateNotLoaded = {
+    "certificate-not-loaded", Severity::kWarning, kNoEffect,
+    "repair the files that the log names, before any restart"};
+constexpr health::Kind kCertificateExpiring = {
+    "certificate-expiring", Severity::kWarning, kNoEffect,
+    "replace the files, and the node loads them without a restart"};
+constexpr health::Kind kUsersNotInForce = {
+    "users-not-in-force", Severity::kWarning, kNoEffect,
+    "apply the change with ACL LOAD, ACL SETUSER or CONFIG SET requirepass, or correct the file"};
+constexpr health::Kind kSettingsNotInForce = {
+    "settings-not-in-force", Severity::kWarning, kNoEffect,
+    "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "
+    "with CONFIG REWRITE"};
+constexpr health::Kind kSaveFailed = {"save-failed", Severity::kWarning, kNoEffect,
+                                      "remove the cause, and run BGSAVE"};
+
+constexpr int64_t kCertificateNoticeS = int64_t{14} * 86'400;
+constexpr int64_t kOutOfMemoryNoticeNs = 10'000'000'000;
+
+std::string DescribeOverload(Components& parts) {
+  using scheduler::Priority;
+  std::vector<std::string_view> open;
+  for (const Priority priority : {Priority::kHigh, Priority::kNormal, Priority::kLow}) {
+    if (parts.breaker.IsOpen(priority)) open.push_back(scheduler::PriorityName(priority));
+  }
+  return If(!open.empty(), fmt::format("the circuit breaker refuses requests of priority {}",
+                                       fmt::join(open, ", ")));
+}
+
+// A disk is low if it is 90 % full, and may lack the space for the next checkpoint and a full log.
+std::string DescribeLowDisk(request::Engine& engine) {
+  if (!engine.disk().log_on_disk()) return {};
+  const uint64_t needed =
+      engine.snapshots().disk_bytes() + engine.node().checkpoints().log_bytes_max();
+  for (const std::string& path : {engine.disk().path(), engine.disk().log_path()}) {
+    const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(path);
+    if (!disk.ok() || disk->free_bytes >= std::min(needed, disk->total_bytes / 10)) continue;
+    return fmt::format("only {} of {} are free on the disk of {}",
+                       metrics::HumanBytes(disk->free_bytes),
+                       metrics::HumanBytes(disk->total_bytes), path);
+  }
+  return {};
+}
+
+std::string DescribeExpiry(const tls::Store& store, int64_t now_s) {
+  const std::shared_ptr<const tls::Context> context = store.current()->context;
+  if (context == nullptr) return {};
+  const std::vector<tls::Expiry> expiries = context->expiries();
+  const auto first = std::ranges::min_element(expiries, {}, &tls::Expiry::unix_s);
+  if (first == expiries.end() || first->unix_s - now_s >= kCertificateNoticeS) return {};
+  if (first->unix_s <= now_s) return "the " + first->certificate + " certificate has expired";
+  return fmt::format("the {} certificate expires in {} hours", first->certificate,
+                     (first->unix_s - now_s) / 3600);
+}
+
+}  // namespace
+
+void ServerConditions::Check(health::ConditionList& out) {
+  const request::Admission& admission = parts_.path.admission;
+  out.Check(kTooFewReplicas, If(admission.refuses_writes(request::Admission::kFewReplicas),
+                                "writes are refused, because fewer other nodes are reachable than "
+                                "min-replicas-to-write demands"));
+  out.Check(kMaxmemory, DescribeMemory());
+  out.Check(kPaused, If(parts_.dispatcher.paused(),
+                        parts_.dispatcher.pause_mode() == request::PauseMode::kAll
+                            ? "CLIENT PAUSE holds all commands"
+                            : "CLIENT PAUSE holds writes"));
+  out.Check(kReadOnly, If(admission.refuses_writes(request::Admission::kReadOnly),
+                          "network.read-only refuses writes"));
+  const size_t clients_max = parts_.acceptor.max_clients();
+  out.Check(kMaxClients,
+            If(parts_.registry.count() >= clients_max,
+               fmt::format("new clients are refused, because {} are connected", clients_max)));
+  out.Check(kOverloaded, DescribeOverload(parts_));
+
+  out.Check(kDiskLow, DescribeLowDisk(*parts_.engine));
+  const std::string key_fault = parts_.backups.key_watch.fault();
+  out.Check(kKeySourceFailed,
+            If(!key_fault.empty(), "this node could not start again: " + key_fault));
+  const tls::Store& certificates = *parts_.options.tls;
+  out.Check(kCertificateNotLoaded,
+            If(certificates.reload_failed(),
+               "the certificate files cannot be loaded, so the previous ones stay in use"));
+  out.Check(kCertificateExpiring, DescribeExpiry(certificates, parts_.clock->WallMs() / 1000));
+  out.Check(kUsersNotInForce, parts_.cluster_config.DescribePendingUsers());
+  out.Check(kSettingsNotInForce, parts_.cluster_config.DescribePendingSettings());
+  const Status saved = parts_.backups.saver.report().last;
+  // If the node's options rule out the file, no later save could end the condition.
+  const bool failed = !saved.ok() && saved.code() != StatusCode::kFailedPrecondition;
+  out.Check(kSaveFailed,
+            If(failed, "the RDB file was not written: " + std::string(saved.message())));
+  shards::CheckShardConditions(parts_.view.sharding, out);
+}
+
+// A cache is always near its limit, so there only refusals count. They occur if its policy finds no
+// key to evict.
+std::string ServerConditions::DescribeMemory() {
+  const uint64_t limit = parts_.path.memory.limit_bytes();
+  if (limit == 0) return {};
+  const uint64_t used = parts_.engine->keyspace().memory_bytes();
+  const bool evicts = parts_.path.memory.evictor().enabled();
+  const int64_t now_ns = parts_.clock->MonotonicNs();
+  for (const request::ErrorStats& error : parts_.stats.ErrorsSinceStart()) {
+    if (error.code == "OOM" && std::exchange(out_of_memory_replies_, error.count) < error.count &&
+        evicts)
+      out_of_memory_ns_ = now_ns;
+  }
+  const bool refuses = out_of_memory_ns_ && now_ns - *out_of_memory_ns_ < kOutOfMemoryNoticeNs;
+  if (used < limit / 10 * 9 || (evicts && !refuses)) return {};
+  return fmt::format(
+      "the data take {} of a maxmemory of {}, and no key may be evicted, so writes that do not fit "
+      "are refused",
+      metrics::HumanBytes(used), metrics::HumanBytes(limit));
+}
+
+}  // namespace kiwi::server
