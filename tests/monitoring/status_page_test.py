@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY
+from testing.ctl import ctl, succeeded
 from testing.exposition import get, scrape, value
 from testing.ports import free_port
 from testing.resp import ok
@@ -59,6 +60,11 @@ def test_the_metrics_have_what_the_page_shows(start_node):
     assert value(families, "kiwi_faults_active", kind="clock-skew", to="1", **{"from": "1"}) == 1
     ok(node.command("FAULT.CLEAR"))
     assert not scrape(node.metrics_port)["kiwi_faults_active"].samples
+    assert value(families, "kiwi_overview_faults_enabled") == 1
+
+    ok(node.command("CONFIG", "SET", "network.read-only", "yes"))
+    (_, labels), = scrape(node.metrics_port, "/page/metrics")["kiwi_overview_condition"].samples
+    assert dict(labels).keys() == {"name", "severity", "message", "remedy"} and ("name", "read-only") in labels
 
 
 class Page:
@@ -93,7 +99,7 @@ def page():
         options.add_argument(flag)
     with webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options) as driver:
         driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride",
-                               {"width": 1280, "height": 972, "deviceScaleFactor": 1, "mobile": False})
+                               {"width": 1280, "height": 1222, "deviceScaleFactor": 1, "mobile": False})
         yield Page(driver)
 
 
@@ -131,7 +137,8 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
         page.expect("priorities", r"^normal\t[1-9].*\tclosed\t0$")
         page.expect("pools", r"^network\t\d+\t\d+ to \d+\t")
         page.expect("faults", "^none")
-        assert page.text("sharded") == ""
+        page.expect("verdict", "^This node is healthy$")
+        assert page.text("sharded") == page.text("conditions") == ""
         page.wait_for_points(4)
 
         ok(old.command("RAFT.TRANSFER_LEADER", new.id))
@@ -141,7 +148,8 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
         page.expect("faults", f"^partition\tnode {new.id}\tnode {third.id}$")
         page.expect("members", rf"^{third.id}\tvoter\t\S+\t(down|silent).*\t[1-9][\d.]* s$")
         page.wait_for_points(2)
-        assert page.text("problem") == ""
+        page.expect("conditions", rf"^degraded\tmember-down\tfor \d+ s\s+node {third.id}\b.*\nRemedy: start")
+        assert page.text("verdict") == "This node is degraded"
         page.driver.save_screenshot(str(paths.build_dir / "status-page.png"))
         ok(new.command("FAULT.CLEAR"))
     check_markup_stays_text(page, new)
@@ -150,14 +158,51 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
 
     old.kill()
     third.kill()
-    page.expect("problem", "knows no leader")
+    page.expect("conditions", r"\Aunavailable\tno-quorum\t")
+    assert page.text("verdict") == "This node is unavailable"
     page.expect("leader", "^none$")
     new.kill()
-    page.expect("problem", "unreachable")
+    page.expect("verdict", "^This node is unreachable$")
     for node in cluster.servers:
         node.start(wait=False)
-    page.expect("problem", r"\A\Z")
+    page.expect("verdict", "^This node is healthy$")
+    assert page.text("stale") == ""
     page.expect("leader", r"^node \d$")
+
+
+@pytest.mark.soak
+def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, start_node, tmp_path):
+    node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN})
+    page.open(node)
+    page.expect("verdict", "^This node is healthy$")
+    page.expect("storage", r"^Free for data\t[\d.]+ [MGT]B of [\d.]+ [MGT]B$")
+    page.expect("storage", r"^Last backup from this node\tnone$")
+    assert page.text("injection") == ""
+    page.driver.execute_script("Date.now = () => 0")  # Ages must not depend on the browser's clock.
+    succeeded(ctl("backup", tmp_path / "backup", node=node))
+    page.expect("storage", r"^Last backup from this node\t([2-9]|\d\d) s ago$")
+
+    def answer_with(status, text):
+        page.driver.execute_script(
+            "const [status, text] = arguments; window.fetch = async () => new Response(text, {status})", status, text)
+    warning = 'kiwi_overview_condition{name="x",severity="warning",message="<b>y</b>",remedy="z"} 1\n'
+    answer_with(200, get(node.metrics_port, "/page/metrics", LOGIN)[1] + warning)
+    page.expect("verdict", "^This node is healthy, with warnings$")
+    page.expect("conditions", "^<b>y</b>$")
+    answer_with(503, "loading: this node is reading its checkpoint\n")
+    page.expect("conditions", r"\Aunavailable\tloading\s+this node is reading its checkpoint")
+    assert page.text("verdict") == "This node is unavailable" and page.text("stale")
+    answer_with(200, "Please log in")
+    page.expect("verdict", "health is unknown")
+
+    page.open(node)
+    page.expect("verdict", "^This node is healthy$")
+    node.pause()
+    try:
+        page.expect("verdict", "^This node is unreachable$")
+        assert page.driver.title.startswith("unavailable")
+    finally:
+        node.resume()
 
 
 @pytest.mark.soak
@@ -173,11 +218,11 @@ def test_a_browser_shows_all_shards(page, start_shards):
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
     ok(source.command(*migrate_command(target, 6000, 6099)))
     page.expect("shards", "^100 slots to shard 3 copying")
-    assert page.text("problem") == ""
+    page.expect("verdict", "^This node is healthy$")
     page.driver.save_screenshot(str(paths.build_dir / "status-page-shards.png"))
 
     for node in shards.clusters[0].servers:
         node.kill()
     page.expect("shards", r"^1\tfailed\t")
-    page.expect("problem", "no leader of some shards")
+    page.expect("conditions", r"^degraded\tshard-down\t")
     assert page.driver.get_log("browser") == []

@@ -9,6 +9,7 @@ const CHART_MS = 5 * 60 * 1000;
 const PRIORITIES = ['high', 'normal', 'low'];
 const BREAKER_STATES = [['closed', 'good'], ['open', 'bad'], ['half open', 'warn']];
 const STATE_CLASSES = {ok: 'good', leader: 'good', draining: 'warn', failed: 'bad'};
+const SEVERITY_CLASSES = {unavailable: 'bad', degraded: 'warn', warning: 'note'};
 const RANGES_SHOWN = 3;
 const COLOURS = ['#e08a1e', '#5ba32b', '#3b86d1', '#a465c9', '#d4527c', '#25a5a0', '#8a8f3c'];
 
@@ -21,8 +22,15 @@ function withUnit(value, units) {
   return Number((value / size).toPrecision(3)) + name;
 }
 const count = value => withUnit(value, [[1, ''], [1e3, 'k'], [1e6, 'M'], [1e9, 'G']]);
-const bytes = value => withUnit(value, [[1, ' B'], [1e3, ' kB'], [1e6, ' MB'], [1e9, ' GB']]);
+const bytes = value => withUnit(value, [[1, ' B'], [1e3, ' kB'], [1e6, ' MB'], [1e9, ' GB'], [1e12, ' TB']]);
 const seconds = value => withUnit(value, [[1e-6, ' µs'], [1e-3, ' ms'], [1, ' s'], [60, ' min'], [3600, ' h'], [86400, ' d']]);
+
+// Formats the time since `unixS` by the node's clock, because the browser's may differ.
+function age(now, unixS) {
+  const elapsed = Math.max(1, now.unixS - unixS);
+  const [size, name] = [[86400, 'd'], [3600, 'h'], [60, 'min']].find(([unit]) => elapsed >= 2 * unit) ?? [1, 's'];
+  return `${Math.floor(elapsed / size)} ${name}`;
+}
 const clock = ms => new Date(ms).toLocaleTimeString([], {hourCycle: 'h23'});
 
 // --- The document ---
@@ -41,13 +49,7 @@ function setTexts(texts) {
 }
 
 function setRows(id, rows) {
-  const shown = rows.length ? rows : [[badge('none', 'none'), '', '']];
-  byId(id).replaceChildren(...shown.map(cells => element('tr', cells.map(cell => element('td', [cell])))));
-}
-
-function setProblem(text, stale) {
-  Object.assign(byId('problem'), {textContent: text, hidden: !text});
-  document.querySelector('main').classList.toggle('stale', stale);
+  byId(id).replaceChildren(...rows.map(cells => element('tr', cells.map(cell => element('td', [cell])))));
 }
 
 class TimeChart {
@@ -104,15 +106,29 @@ const charts = {
 
 // --- The parts of the page ---
 
-function problemsOf(now) {
-  return [
-    [now.sum('kiwi_raft_leader') === 0, 'This node knows no leader, so it accepts no writes.'],
-    [now.sum('kiwi_raft_storage_ok') === 0, 'This node cannot write its log.'],
-    [now.sum('kiwi_raft_repairing') === 1, 'This node has lost data or has a damaged file, and is not repaired yet.'],
-    [now.sum('kiwi_raft_stuck') === 1, 'This node is stuck at a command in which it crashes or hangs.'],
-    [now.sum('kiwi_raft_divergence') > 0, 'No majority confirms the data of this node.'],
-    [now.sum('kiwi_shard_failed_shards') > 0, 'This node hears of no leader of some shards, whose slots may be down.'],
-  ].filter(([applies]) => applies).map(([, text]) => text).join(' ');
+// `verdict` is healthy, degraded, unavailable or unknown.
+function setHealth(verdict, headline, conditions) {
+  byId('health').className = verdict;
+  // Screen readers announce every assignment.
+  if (byId('verdict').textContent !== headline) setTexts({verdict: headline});
+  document.title = `${verdict} – Kiwi ${byId('node').textContent}`;
+  setRows('conditions', conditions.map(({severity, name, lasted, message, remedy}) => [
+    badge(severity, SEVERITY_CLASSES[severity]),
+    element('b', [name]),
+    badge(lasted ? `for ${lasted}` : '', 'age'),
+    element('div', [element('div', [message]), element('div', remedy ? [`Remedy: ${remedy}`] : [], 'remedy')]),
+  ]));
+}
+
+// The node lists its conditions with the most severe first. A warning leaves it healthy.
+function showConditions(conditions) {
+  const worst = conditions[0]?.severity;
+  const verdict = !worst || worst === 'warning' ? 'healthy' : worst;
+  setHealth(verdict, `This node is ${verdict}${worst === 'warning' ? ', with warnings' : ''}`, conditions);
+}
+
+function conditionsOf(now) {
+  return now.all('kiwi_overview_condition').map(({labels, value}) => ({...labels, lasted: age(now, value)}));
 }
 
 function showNode(now) {
@@ -120,10 +136,8 @@ function showNode(now) {
   const leader = now.sum('kiwi_raft_leader');
   const started = new Date(now.sum('kiwi_start_time_seconds') * 1000);
   const shard = now.all('kiwi_shard_info')[0]?.labels.shard;
-  const name = `${shard ? `shard ${shard}, ` : ''}node ${node}, ${role}`;
-  document.title = `Kiwi ${name}`;
   setTexts({
-    'node': name,
+    'node': `${shard ? `shard ${shard}, ` : ''}node ${node}, ${role}`,
     'about': `version ${now.all('kiwi_info')[0].labels.version}, started ${started.toLocaleString()}`,
     'leader': leader ? `node ${leader}` : 'none',
     'term': now.sum('kiwi_raft_term'),
@@ -154,6 +168,14 @@ function showMembers(now) {
     seconds(now.sum('kiwi_raft_peer_lag_seconds', {peer})),
   ]));
   charts.lag.add(now.all('kiwi_raft_peer_lag_seconds').map(({labels, value}) => [`node ${labels.peer}`, value]));
+}
+
+function showStorage(now) {
+  const disks = now.all('kiwi_disk_free_bytes').map(({labels: {folder}, value}) =>
+    [`Free for ${folder === 'log' ? 'the log' : folder}`, `${bytes(value)} of ${bytes(now.sum('kiwi_disk_size_bytes', {folder}))}`]);
+  // Only the node that has served a backup knows of it.
+  const backup = now.sum('kiwi_last_backup_timestamp_seconds');
+  setRows('storage', [...disks, ['Last backup from this node', backup ? `${age(now, backup)} ago` : 'none']]);
 }
 
 function slotsOf(slots, ranges) {
@@ -239,47 +261,71 @@ function showPools(now) {
 
 function showFaults(now) {
   const end = id => (id === '0' ? 'any' : `node ${id}`);
-  setRows('faults', now.all('kiwi_faults_active').map(({labels: {kind, from, to}}) => [badge(kind, 'bad'), end(from), end(to)]));
+  const faults = now.all('kiwi_faults_active').map(({labels: {kind, from, to}}) => [badge(kind, 'bad'), end(from), end(to)]);
+  byId('injection').hidden = now.sum('kiwi_overview_faults_enabled') !== 1;
+  setRows('faults', faults.length ? faults : [[badge('none', 'none'), '', '']]);
 }
 
 // --- Polling ---
 
 let scrapes = [];  // The last scrapes since the server started, oldest first.
-let answeredMs = Date.now();
+let answeredMs = null;
 
-async function fetchScrape() {
+// Returns null if the node does not answer in time.
+async function fetchMetrics() {
   // fetch refuses a relative URL if the address of the page includes a password.
   const url = new URL('page/metrics', location.origin + location.pathname);
-  const answer = await fetch(url, {signal: AbortSignal.timeout(TIMEOUT_MS)}).catch(() => null);
-  if (!answer) throw new Error('This node is unreachable.');
-  const text = await answer.text();
-  if (!answer.ok) throw new Error(`This node answers with HTTP status ${answer.status} (${text.trim().slice(0, 100)}).`);
-  return new Scrape(text, performance.now());
+  try {
+    const answer = await fetch(url, {signal: AbortSignal.timeout(TIMEOUT_MS)});
+    return {status: answer.status, text: await answer.text(), unixS: Date.parse(answer.headers.get('Date')) / 1000};
+  } catch {
+    return null;
+  }
+}
+
+function setStale(stale) {
+  document.querySelector('main').classList.toggle('stale', stale);
+  byId('stale').hidden = !stale || answeredMs === null;
+  setTexts({stale: `The figures below are from ${clock(answeredMs)}.`});
 }
 
 function show(now) {
   const sameProcess = scrape => scrape.sum('kiwi_start_time_seconds') === now.sum('kiwi_start_time_seconds');
   scrapes = [...scrapes.filter(sameProcess), now].slice(-LATENCY_SCRAPES);
   showNode(now);
+  showConditions(conditionsOf(now));
   showMembers(now);
+  showStorage(now);
   showShards(now);
   showRequests(now, scrapes.at(-2) ?? now, scrapes[0]);
   showCache(now, scrapes[0]);
   showPools(now);
   showFaults(now);
-  setProblem(problemsOf(now), false);
+  answeredMs = Date.now();
+  setStale(false);
+}
+
+function showFailure(answer) {
+  scrapes = [];
+  for (const chart of Object.values(charts)) chart.add([]);
+  setStale(true);
+  if (!answer) return setHealth('unavailable', 'This node is unreachable', []);
+  // A node that is reading its checkpoint has no metrics yet, and answers with this one condition.
+  const [, message] = /^loading: (.*)/.exec(answer.text) ?? [];
+  if (message) return showConditions([{severity: 'unavailable', name: 'loading', message}]);
+  setHealth('unknown', `This node's health is unknown: HTTP status ${answer.status} (${answer.text.trim().slice(0, 100)})`, []);
 }
 
 async function poll() {
-  try {
-    show(await fetchScrape());
-    answeredMs = Date.now();
-  } catch (error) {
-    scrapes = [];
-    for (const chart of Object.values(charts)) chart.add([]);
-    setProblem(`${error.message} The figures below are from ${clock(answeredMs)}.`, true);
-  }
+  const answer = await fetchMetrics();
   setTimeout(poll, POLL_MS);
+  // A proxy may answer with a login page, whose lack of conditions must not read as healthy.
+  const now = answer?.status === 200 ? new Scrape(answer.text, performance.now(), answer.unixS) : null;
+  if (now?.all('kiwi_condition').length) {
+    show(now);
+  } else {
+    showFailure(answer);
+  }
 }
 
 poll();

@@ -2,8 +2,10 @@
 'use strict';
 
 class Scrape {
-  constructor(text, timeMs) {
+  // `timeMs` is monotonic, and `unixS` is the time of day on the node.
+  constructor(text, timeMs, unixS) {
     this.timeMs = timeMs;
+    this.unixS = unixS;
     this.samples = new Map();
     for (const line of text.split('\n')) {
       // Skip the per-command series, which are numerous and not shown on the page.
