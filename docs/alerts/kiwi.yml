@@ -4,6 +4,62 @@
 groups:
   - name: kiwi
     rules:
+      # --- Conditions (docs/guides/health.md) ---
+
+      # The alert has no label for the condition, so a node that goes from one to the next, or crashes in between,
+      # keeps its alert. The other nodes still serve; KiwiClusterDown pages if none does.
+      - alert: KiwiNodeUnavailable
+        expr: >
+          group by (job, instance) (kiwi_condition{job=~"kiwi.*", severity="unavailable"} == 1 or up{job=~"kiwi.*"} == 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} of {{ $labels.job }} is unavailable:
+            {{- range printf "kiwi_condition{job=%q, instance=%q, severity='unavailable'} == 1" $labels.job $labels.instance
+            | query | sortByLabel "name" }} {{ .Labels.name }}{{ else }} it does not answer{{ end }}
+          description: "Clients of this node get errors, or wait. kiwi-ctl status shows the details and the remedy."
+          runbook_url: >-
+            {{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#
+            {{- with printf "kiwi_condition{job=%q, instance=%q, severity='unavailable'} == 1" $labels.job $labels.instance
+            | query | sortByLabel "name" }}{{ (first .).Labels.name }}{{ else }}kiwinodeunavailable{{ end }}
+
+      # Each condition has its own alert, so that a known one neither hides a new one nor silences it. The window keeps
+      # the alert of a condition that comes and goes, so the rule fires for one that lasts or recurs for over a minute.
+      # Two conditions page: a restart would lose the node's data, or some slots are not served.
+      - alert: KiwiNodeDegraded
+        expr: max by (job, instance, name) (max_over_time(kiwi_condition{severity="degraded"}[1m])) == 1
+        for: 2m
+        labels:
+          severity: '{{ if eq $labels.name "key-source-failed" "migration-stuck" }}critical{{ else }}warning{{ end }}'
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is degraded: {{ $labels.name }}"
+          description: "One more fault would hurt, or a limit applies. kiwi-ctl status shows the details and the remedy."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#{{ $labels.name }}'
+
+      # The delay leaves time for a rolling restart, during which the files of the nodes differ.
+      - alert: KiwiNodeWarning
+        expr: max by (job, instance, name) (kiwi_condition{severity="warning"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} warns: {{ $labels.name }}"
+          description: "The node serves, but its files need attention. kiwi-ctl status shows the details and the remedy."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#{{ $labels.name }}'
+
+      # --- Faults that no single node can see ---
+
+      - alert: KiwiClusterDown
+        expr: >
+          group by (job) (up{job=~"kiwi.*"})
+          unless on (job) (up == 1 unless on (job, instance) kiwi_condition{severity="unavailable"} == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "All nodes of {{ $labels.job }} are down or unavailable"
+          description: "Writes fail or wait on every node. Usually a majority is down, or cannot reach each other."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiclusterdown'
+
       # Targets that leave service discovery, as pods without an address do, take their series with them, even `up`.
       # The other rules then stay silent.
       - alert: KiwiClusterVanished
@@ -25,28 +81,6 @@ groups:
           description: "No other alert can fire. The nodes are gone, or the scrape configuration is wrong."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinotmonitored'
 
-      # The other members still know a node that has vanished. KiwiNodeCannotServe reports targets that are down.
-      - alert: KiwiMemberVanished
-        expr: >
-          max by (job, peer) (kiwi_raft_link_up) == 0
-          unless on (job, peer) label_replace(kiwi_raft_term, "peer", "$1", "node", "(.+)")
-          unless on (job) up == 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "Node {{ $labels.peer }} of {{ $labels.job }} is down, and missing from service discovery"
-          description: "The cluster can tolerate one fewer failure. Look for a pod that cannot be scheduled."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimembervanished'
-
-      - alert: KiwiNoLeader
-        expr: max by (job) (kiwi_raft_leader{job=~"kiwi.*"} or up{job=~"kiwi.*"} == 0) == 0
-        for: 15s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.job }} has no leader and accepts no writes"
-          description: "Usually a majority of the nodes is down or cannot reach each other. Start the missing nodes."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinoleader'
-
       # The first part spans jobs and generations. The second finds another cluster among the nodes of a job. After a
       # failover, the old leader's last sample counts until the next scrape.
       - alert: KiwiTwoLeaders
@@ -61,45 +95,7 @@ groups:
           description: "Each leader may accept writes that the other never sees. Stop the nodes that follow the wrong leader."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwitwoleaders'
 
-      - alert: KiwiNoNodeServes
-        expr: max by (job) (kiwi_node_state{job=~"kiwi.*", state="serving"}) == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "All running nodes of {{ $labels.job }} refuse clients"
-          description: "Each is uninitialized, waiting, needs-recovery or fenced. Its /health says why, and what to do."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinonodeserves'
-
-      # A node that goes from one of these states to the next keeps its alert.
-      - alert: KiwiNodeOutOfService
-        expr: max by (job, instance) (kiwi_node_state{job=~"kiwi.*", state="serving"}) == 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} of {{ $labels.job }} is
-            {{ range printf "kiwi_node_state{job=%q, instance=%q} == 1" $labels.job $labels.instance | query }}{{ .Labels.state }}{{ end }}
-          description: "The node refuses clients. Its /health explains why, and what to do."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodeoutofservice'
-
-      - alert: KiwiNodeCannotServe
-        expr: >
-          min by (job, instance) (up{job=~"kiwi.*"} == 0 or kiwi_raft_leader{job=~"kiwi.*"} == 0 or kiwi_raft_storage_ok == 0) == 0
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot serve clients"
-          description: "The node is down, has no leader, has diverged from the leader or cannot write its log. Check its /health."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodecannotserve'
-
-      - alert: KiwiNodeStuck
-        expr: max by (job, instance) (kiwi_raft_stuck) > 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} is stuck at a command that crashes or hangs it"
-          description: "The node refuses clients. Its /health explains why the cluster does not skip this poison record automatically."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodestuck'
+      # --- Events and trends ---
 
       - alert: KiwiPoisonRecordSkipped
         expr: >
@@ -111,6 +107,7 @@ groups:
           description: "The cluster is serving again, and rejects further identical calls."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwipoisonrecordskipped'
 
+      # This rule has no delay, because an automatic repair soon ends the node's condition, but not its cause.
       - alert: KiwiDivergence
         expr: max by (job, instance) (kiwi_raft_divergence) > 0
         labels: {severity: critical}
@@ -118,26 +115,6 @@ groups:
           summary: "The data of {{ $labels.instance }} differ from those of other nodes of {{ $labels.job }}"
           description: "The node refuses clients, or all nodes refuse writes."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwidivergence'
-
-      - alert: KiwiPartition
-        expr: >
-          (kiwi_raft_link_up == 0 or kiwi_raft_link_breaker > 0)
-          and on (job, peer) label_replace(kiwi_raft_term, "peer", "$1", "node", "(.+)")
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "Node {{ $labels.node }} of {{ $labels.job }} cannot reach node {{ $labels.peer }}"
-          description: "Both nodes are running. Check the network between their raft ports."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwipartition'
-
-      - alert: KiwiNodeNotRepaired
-        expr: kiwi_raft_repairing == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} has lost data, and is not repaired yet"
-          description: "A repair needs a majority of intact members. The node's log and /health show what it is waiting for."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodenotrepaired'
 
       - alert: KiwiDiskDamage
         expr: kiwi_raft_damage_found_total > 0 unless kiwi_raft_damage_found_total == kiwi_raft_damage_found_total offset 1h
@@ -155,29 +132,10 @@ groups:
           description: "Writes pause during each election. Look for an unstable network, overloaded machines or a slow disk."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwirepeatedelections'
 
-      - alert: KiwiReplicationLag
-        expr: max by (job, peer) (kiwi_raft_peer_lag_seconds) > 10
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "Node {{ $labels.peer }} of {{ $labels.job }} lags {{ $value | humanizeDuration }} behind the leader"
-          description: "The node is down, cut off or slow. Until it catches up, the cluster can tolerate one fewer failure."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwireplicationlag'
-
-      - alert: KiwiDiskSpace
-        expr: min by (job, instance, folder) (kiwi_disk_free_bytes / kiwi_disk_size_bytes) < 0.1
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the {{ $labels.folder }} disk is free"
-          description: "A node with a full disk refuses writes."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwidiskspace'
-
       - alert: KiwiSlowSyncs
         expr: >
           max by (job, instance) (
-            rate(kiwi_raft_log_sync_seconds_sum[1m]) / rate(kiwi_raft_log_sync_seconds_count[1m]) > 0.1
-            or kiwi_raft_log_sync_age_seconds > 1)
+            rate(kiwi_raft_log_sync_seconds_sum[1m]) / rate(kiwi_raft_log_sync_seconds_count[1m])) > 0.1
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -185,75 +143,17 @@ groups:
           description: "Writes wait for these syncs."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwislowsyncs'
 
-      - alert: KiwiWriteStall
-        expr: >
-          max by (job, instance) (
-            (kiwi_raft_log_last_index > kiwi_raft_commit_index or kiwi_raft_proposals_waiting > 0)
-            and changes(kiwi_raft_commit_index[1m]) == 0)
-        for: 15s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }}: writes are waiting and none was committed for a minute"
-          description: "The disks of a majority hang, the log is full, or the node is cut off from the leader."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiwritestall'
-
-      - alert: KiwiUsersNotApplied
-        expr: max by (job, instance) (kiwi_acl_unapplied_users) > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "The users or passwords in the configuration of {{ $labels.instance }} have not been applied"
-          description: "A user or password that was removed from the files still works."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiusersnotapplied'
-
-      - alert: KiwiCertificateExpiry
-        expr: min by (job, instance, certificate) (kiwi_tls_certificate_expiry_time_seconds) - time() < 14 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires in {{ $value | humanizeDuration }}"
-          description: "Once it expires, clients and nodes cannot connect."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificateexpiry'
-
-      - alert: KiwiCertificateNotLoaded
-        expr: max by (job, instance) (kiwi_tls_reload_failed) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot load its certificate files"
-          description: "The node still uses the old certificates, but would fail to restart. Its log has the reason."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificatenotloaded'
-
-      - alert: KiwiKeySourceFailed
-        expr: max by (job, instance) (kiwi_encryption_key_source_failed) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} would fail to restart, because its key file or key command does not provide its keys"
-          description: "Do not restart the node: it may hold the only copy of its master key."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwikeysourcefailed'
-
+      # A breaker may open and close between two scrapes, which then miss the condition overloaded.
       - alert: KiwiBreakerOpen
-        expr: >
-          max by (job, instance, priority) (
-            kiwi_breaker_state == 1 or increase(kiwi_breaker_opened_total[1m]) > 0)
+        expr: max by (job, instance, priority) (increase(kiwi_breaker_opened_total[1m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests of priority {{ $labels.priority }}"
+          summary: "{{ $labels.instance }} has refused requests of priority {{ $labels.priority }}"
           description: "Its circuit breaker opened because too many requests failed or timed out. See kiwi_breaker_failures_total for the reason."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwibreakeropen'
 
-      - alert: KiwiMaxmemoryNearlyReached
-        expr: >
-          max by (job) (
-            kiwi_memory_bytes{kind="keyspace"} / ignoring (kind, eviction) (kiwi_maxmemory_bytes{eviction="no"} > 0)) > 0.9
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "The data of {{ $labels.job }} take {{ $value | humanizePercentage }} of maxmemory"
-          description: "At the limit, the cluster refuses writes that need memory."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimaxmemorynearlyreached'
-
-      # The series appears with the first error, which increase() would miss. A failed scrape must not look like that.
+      # The condition maxmemory begins at 90 % of the limit, and this rule pages once writes fail. The series appears
+      # with the first error, which increase() would miss. A failed scrape must not look like that.
       - alert: KiwiOutOfMemory
         expr: >
           sum by (job) (
@@ -273,15 +173,6 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory of its machine or container"
           description: "At the limit, the kernel kills the node. The other nodes hold the same data, and may be next."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimemorypressure'
-
-      - alert: KiwiCheckpointFailed
-        expr: min by (job, instance) (kiwi_raft_checkpoint_ok) == 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot write a checkpoint"
-          description: "Its log grows until it reaches its limit. The node then accepts no writes."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicheckpointfailed'
 
       # A cluster that was never backed up counts from the start of its oldest process.
       - alert: KiwiBackupTooOld
@@ -313,36 +204,6 @@ groups:
           summary: "{{ $labels.instance }} cannot write its audit log"
           description: "Lines wait in memory, and are dropped when their queue is full. Check the file's disk."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiauditlineslost'
-
-      # Half of all nodes must agree, because a node that is cut off sees all other shards as failed.
-      - alert: KiwiShardDown
-        expr: >
-          count by (sharded_cluster, failed) (kiwi_shard_failed)
-          >= on (sharded_cluster) group_left () count by (sharded_cluster) (kiwi_shard_info) / 2
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} nodes cannot reach a leader of shard {{ $labels.failed }}"
-          description: "The shard has no leader, or is cut off from the other shards. Its slots may be down."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwisharddown'
-
-      - alert: KiwiFirstShardUnreachable
-        expr: min by (job, shard) (kiwi_shard_directory_silence_seconds{shard!="1"}) > 30
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) has not reached shard 1 for {{ $value | humanizeDuration }}"
-          description: "It serves its slots, but users, functions, settings and the list of shards cannot change."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwifirstshardunreachable'
-
-      - alert: KiwiMigrationStuck
-        expr: max by (job, shard, phase) (kiwi_shard_migrations_running{phase=~"committed|ready"}) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "A migration of shard {{ $labels.shard }} ({{ $labels.job }}) is stuck in phase {{ $labels.phase }}"
-          description: "Its slots may be down until source and target have leaders that reach each other."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimigrationstuck'
 
       - alert: KiwiMigrationsFailing
         expr: sum by (job, shard) (increase(kiwi_shard_migrations_total{result="aborted"}[30m])) >= 3

@@ -8,43 +8,123 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="kiwi", instance="a"}', values: '1x40'}
-      - {series: 'kiwi_raft_leader{job="kiwi", instance="a", node="1"}', values: '1x20 0 2x19'}
-      - {series: 'kiwi_raft_storage_ok{job="kiwi", instance="a", node="1"}', values: '1x40'}
-      - {series: 'kiwi_raft_term{job="kiwi", instance="b", node="2"}', values: '1x20 2x20'}
-      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="2"}', values: '1x40'}
-      - {series: 'kiwi_raft_link_breaker{job="kiwi", instance="a", node="1", peer="2"}', values: '0x40'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="no-quorum", severity="unavailable"}', values: '0x20 1 0x19'}
       - {series: 'kiwi_raft_elections_total{job="kiwi", instance="a", node="1"}', values: '1x20 2x20'}
-      - {series: 'kiwi_raft_peer_lag_seconds{job="kiwi", instance="a", node="1", peer="2"}', values: '0x20 12 0x19'}
-      - {series: 'kiwi_disk_free_bytes{job="kiwi", instance="a", folder="data"}', values: '50x40'}
-      - {series: 'kiwi_disk_size_bytes{job="kiwi", instance="a", folder="data"}', values: '100x40'}
       - {series: 'kiwi_raft_log_sync_seconds_sum{job="kiwi", instance="a", node="1"}', values: '0+0.5x40'}
       - {series: 'kiwi_raft_log_sync_seconds_count{job="kiwi", instance="a", node="1"}', values: '0+100x40'}
-      - {series: 'kiwi_raft_log_sync_age_seconds{job="kiwi", instance="a", node="1"}', values: '0.01x40'}
-      - {series: 'kiwi_raft_log_last_index{job="kiwi", instance="a", node="1"}', values: '5+1000x40'}
-      - {series: 'kiwi_raft_commit_index{job="kiwi", instance="a", node="1"}', values: '0+1000x40'}
-      - {series: 'kiwi_raft_proposals_waiting{job="kiwi", instance="a", node="1"}', values: '3x40'}
-      - {series: 'kiwi_breaker_state{job="kiwi", instance="a", priority="low"}', values: '2x40'}  # half open until requests come
       - {series: 'kiwi_breaker_opened_total{job="kiwi", instance="a", priority="low"}', values: '1x40'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 5m}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 5m30s}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 9m}
 
-  - name: No node knows a leader
+  - name: A restart and a short loss of quorum raise nothing
     interval: 15s
     input_series:
       - &monitored {series: 'up{job="kiwi-idle", instance="z"}', values: '1x10000'}  # against KiwiNotMonitored
-      - {series: 'kiwi_raft_leader{job="kiwi", instance="a", node="1"}', values: '3x4 0x10'}
-      - {series: 'kiwi_raft_leader{job="kiwi", instance="b", node="2"}', values: '3x4 0x10'}
-      - {series: 'kiwi_raft_leader{job="kiwi-other", instance="c", node="1"}', values: '1x14'}
+      - {series: 'up{job="kiwi", instance="a"}', values: '1x4 0 0 1x20'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="loading", severity="unavailable"}', values: '0x4 stale _ 1 0x19'}
+      - {series: 'up{job="kiwi", instance="b"}', values: '1x27'}
+      - {series: 'kiwi_condition{job="kiwi", instance="b", name="no-quorum", severity="unavailable"}', values: '0x5 1 0x20'}
+      - {series: 'kiwi_condition{job="kiwi", instance="b", name="member-down", severity="degraded"}', values: '0x4 1 1 0x20'}
+      - {series: 'kiwi_condition{job="kiwi", instance="b", name="settings-not-in-force", severity="warning"}', values: '1x20 0x6'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[7m])', eval_time: 6m}
+
+  - name: A majority is down, a whole cluster is down, and a single node is down; other jobs are none of our business
+    interval: 15s
+    input_series:
+      - {series: 'up{job="kiwi", instance="a"}', values: '1x14'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="no-quorum", severity="unavailable"}', values: '0x4 1x10'}
+      - {series: 'up{job="kiwi", instance="b"}', values: '1x4 0x10'}
+      - {series: 'up{job="kiwi", instance="c"}', values: '1x4 0x10'}
+      - {series: 'up{job="kiwi-2", instance="d"}', values: '1x4 0x10'}
+      - {series: 'up{job="kiwi-2", instance="e"}', values: '1x4 0x10'}
+      - {series: 'up{job="kiwi-single", instance="f"}', values: '1x4 0x10'}
+      - {series: 'up{job="node", instance="a"}', values: '0x14'}
+      - {series: 'up{job="spares", instance="g"}', values: '1x14'}
+      - {series: 'kiwi_condition{job="spares", instance="g", name="uninitialized", severity="unavailable"}', values: '1x14'}
     promql_expr_test:
       - &nothing_yet {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 1m}
-      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
-        eval_time: 2m
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
         exp_samples:
-          - {labels: '{alertname="KiwiNoLeader", job="kiwi"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="b"}', value: 1}
+          - {labels: '{alertname="KiwiClusterDown", severity="critical", job="kiwi"}', value: 1}
+          - {labels: '{alertname="KiwiClusterDown", severity="critical", job="kiwi-2"}', value: 1}
+          - {labels: '{alertname="KiwiClusterDown", severity="critical", job="kiwi-single"}', value: 1}
+          - {labels: '{alertname="KiwiNodeUnavailable", severity="warning", job="kiwi"}', value: 3}
+          - {labels: '{alertname="KiwiNodeUnavailable", severity="warning", job="kiwi-2"}', value: 2}
+          - {labels: '{alertname="KiwiNodeUnavailable", severity="warning", job="kiwi-single"}', value: 1}
+
+  - name: One node crashes and goes from one condition to the next, one is down, and the third serves
+    interval: 15s
+    input_series:
+      - {series: 'up{job="kiwi", instance="a"}', values: '1x4 0 0 1x8'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="loading", severity="unavailable"}', values: '0x4 stale _ 1 1 0x6'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="fenced", severity="unavailable"}', values: '0x4 stale _ 0 0 1x6'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="storage-failed", severity="unavailable"}', values: '0x4 stale _ 0 0 1x6'}
+      - {series: 'up{job="kiwi", instance="b"}', values: '1x4 0x10'}
+      - {series: 'up{job="kiwi", instance="c"}', values: '1x15'}
+      - {series: 'kiwi_condition{job="kiwi", instance="c", name="loading", severity="unavailable"}', values: '0x15'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname="KiwiClusterDown"}[4m])', eval_time: 3m}
+    alert_rule_test:
+      - alertname: KiwiNodeUnavailable
+        eval_time: 2m15s
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kiwi, instance: a}
+            exp_annotations:
+              summary: "a of kiwi is unavailable: fenced storage-failed"
+              description: &unavailable Clients of this node get errors, or wait. kiwi-ctl status shows the details and the remedy.
+              runbook_url: docs/guides/runbooks.md#fenced
+          - exp_labels: {severity: warning, job: kiwi, instance: b}
+            exp_annotations:
+              summary: "b of kiwi is unavailable: it does not answer"
+              description: *unavailable
+              runbook_url: docs/guides/runbooks.md#kiwinodeunavailable
+
+  - name: A member is down and behind in turn, and two degraded conditions page
+    interval: 15s
+    input_series:
+      - *monitored
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="member-down", severity="degraded"}', values: '0x4 1 1 0 0 1 1 0 0 1 1 0 0'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="member-behind", severity="degraded"}', values: '0x4 0 0 1 1 0 0 1 1 0 0 1 1'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="disk-low", severity="degraded"}', values: '0x16'}
+      - {series: 'kiwi_condition{job="kiwi", instance="b", name="key-source-failed", severity="degraded"}', values: '0x4 1x11'}
+      - {series: 'kiwi_condition{job="kiwi", instance="b", name="migration-stuck", severity="degraded"}', values: '0x4 1x11'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, severity, instance, name) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="KiwiNodeDegraded", severity="warning", instance="a", name="member-down"}', value: 1}
+          - {labels: '{alertname="KiwiNodeDegraded", severity="warning", instance="a", name="member-behind"}', value: 1}
+          - {labels: '{alertname="KiwiNodeDegraded", severity="critical", instance="b", name="key-source-failed"}', value: 1}
+          - {labels: '{alertname="KiwiNodeDegraded", severity="critical", instance="b", name="migration-stuck"}', value: 1}
+
+  - name: The alerts for a degraded condition and for a warning link to the condition's runbook
+    interval: 15s
+    input_series:
+      - *monitored
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="disk-low", severity="degraded"}', values: '1x50'}
+      - {series: 'kiwi_condition{job="kiwi", instance="a", name="certificate-expiring", severity="warning"}', values: '1x50'}
+    alert_rule_test:
+      - alertname: KiwiNodeDegraded
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kiwi, instance: a, name: disk-low}
+            exp_annotations:
+              summary: "a of kiwi is degraded: disk-low"
+              description: One more fault would hurt, or a limit applies. kiwi-ctl status shows the details and the remedy.
+              runbook_url: docs/guides/runbooks.md#disk-low
+      - alertname: KiwiNodeWarning
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kiwi, instance: a, name: certificate-expiring}
+            exp_annotations:
+              summary: "a of kiwi warns: certificate-expiring"
+              description: The node serves, but its files need attention. kiwi-ctl status shows the details and the remedy.
+              runbook_url: docs/guides/runbooks.md#certificate-expiring
 
   - name: Two leaders in two generations, in a copy under another job, and in a second cluster
     interval: 15s
@@ -84,96 +164,13 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[3m])', eval_time: 3m}
 
-  - name: One node stays out of service, another only briefly; all nodes of a shard wait; a spare is uninitialized
+  - name: A cluster skips a poison record
     interval: 15s
     input_series:
       - *monitored
-      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="serving"}', values: '1x4 0x12'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="uninitialized"}', values: '0x4 1x4 0x7'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="fenced"}', values: '0x9 1x7'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="b", state="serving"}', values: '1x4 0x3 1x8'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="c", state="serving"}', values: '1x17'}
-      - {series: 'kiwi_node_state{job="kiwi-2", instance="d", state="serving"}', values: '1x4 0x12'}
-      - {series: 'kiwi_node_state{job="kiwi-2", instance="d", state="waiting"}', values: '0x4 1x12'}
-      - {series: 'kiwi_node_state{job="spares", instance="e", state="serving"}', values: '0x17'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples: [{labels: '{alertname="KiwiNoNodeServes", severity="critical", job="kiwi-2"}', value: 1}]
-    alert_rule_test:
-      - alertname: KiwiNodeOutOfService
-        eval_time: 4m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: kiwi, instance: a}
-            exp_annotations:
-              <<: &out_of_service
-                description: The node refuses clients. Its /health explains why, and what to do.
-                runbook_url: docs/guides/runbooks.md#kiwinodeoutofservice
-              summary: a of kiwi is fenced
-          - exp_labels: {severity: warning, job: kiwi-2, instance: d}
-            exp_annotations: {<<: *out_of_service, summary: d of kiwi-2 is waiting}
-
-  - name: All nodes are down, and Prometheus knows nothing else of them
-    interval: 15s
-    input_series:
-      - {series: 'up{job="kiwi", instance="a"}', values: '1x4 0x10'}
-      - {series: 'up{job="kiwi", instance="b"}', values: '1x4 0x10'}
-      - {series: 'kiwi_raft_leader{job="kiwi", instance="a", node="1"}', values: '1x4 stale'}
-      - {series: 'kiwi_raft_leader{job="kiwi", instance="b", node="2"}', values: '1x4 stale'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples:
-          - {labels: '{alertname="KiwiNoLeader", job="kiwi"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="b"}', value: 1}
-
-  - name: One node is down, one cannot write its log; other jobs are none of our business
-    interval: 15s
-    input_series:
-      - {series: 'up{job="kiwi-orders", instance="a"}', values: '1x4 0x10'}
-      - {series: 'up{job="kiwi-orders", instance="b"}', values: '1x14'}
-      - {series: 'kiwi_raft_leader{job="kiwi-orders", instance="b", node="2"}', values: '3x14'}
-      - {series: 'kiwi_raft_storage_ok{job="kiwi-orders", instance="b", node="2"}', values: '1x4 0x10'}
-      - {series: 'up{job="node", instance="a"}', values: '0x14'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples:
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi-orders", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi-orders", instance="b"}', value: 1}
-
-  - name: Two running nodes cannot reach each other; node 3 is down, which is no partition
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_raft_term{job="kiwi", instance="a", node="1"}', values: '7x14'}
-      - {series: 'kiwi_raft_term{job="kiwi", instance="b", node="2"}', values: '7x14'}
-      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="2"}', values: '1x4 0x10'}
-      - {series: 'kiwi_raft_link_breaker{job="kiwi", instance="b", node="2", peer="1"}', values: '0x4 1 2 1x8'}
-      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="3"}', values: '1x4 0x10'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, node, peer) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples:
-          - {labels: '{alertname="KiwiPartition", node="1", peer="2"}', value: 1}
-          - {labels: '{alertname="KiwiPartition", node="2", peer="1"}', value: 1}
-
-  - name: A node is stuck, and then its cluster skips a poison record
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_raft_stuck{job="kiwi", instance="a", node="1"}', values: '0x24 1x4 0x10'}
       - {series: 'kiwi_raft_skipped_poison_records{job="kiwi", instance="a", node="1"}', values: '2x29 3x10'}
     promql_expr_test:
       - *nothing_yet
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 7m
-        exp_samples: [{labels: '{alertname="KiwiNodeStuck"}', value: 1}]
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples: [{labels: '{alertname="KiwiPoisonRecordSkipped"}', value: 1}]
@@ -202,149 +199,56 @@ tests:
         eval_time: 3m
         exp_samples: [{labels: '{alertname="KiwiRepeatedElections", job="kiwi"}', value: 1}]
 
-  - name: A follower lags
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_raft_peer_lag_seconds{job="kiwi", instance="a", node="1", peer="2"}', values: '0x4 0+15x10'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, peer) (ALERTS{alertstate="firing"})
-        eval_time: 2m30s
-        exp_samples: [{labels: '{alertname="KiwiReplicationLag", peer="2"}', value: 1}]
-
-  - name: A disk fills up
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_disk_free_bytes{job="kiwi", instance="a", folder="log"}', values: '20x4 9x10'}
-      - {series: 'kiwi_disk_size_bytes{job="kiwi", instance="a", folder="log"}', values: '100x14'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, instance, folder) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples: [{labels: '{alertname="KiwiDiskSpace", instance="a", folder="log"}', value: 1}]
-
-  - name: One disk is slow, another one hangs
+  - name: A disk is slow
     interval: 15s
     input_series:
       - *monitored
       - {series: 'kiwi_raft_log_sync_seconds_sum{job="kiwi", instance="a", node="1"}', values: '0+0.1x4 1+10x10'}
       - {series: 'kiwi_raft_log_sync_seconds_count{job="kiwi", instance="a", node="1"}', values: '0+40x14'}
-      - {series: 'kiwi_raft_log_sync_age_seconds{job="kiwi", instance="b", node="2"}', values: '0x4 2+15x10'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples:
           - {labels: '{alertname="KiwiSlowSyncs", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiSlowSyncs", instance="b"}', value: 1}
 
-  - name: Writes wait and nothing is committed; an idle node is no stall
+  - name: A circuit breaker opens between two scrapes
     interval: 15s
     input_series:
       - *monitored
-      - {series: 'kiwi_raft_log_last_index{job="kiwi", instance="a", node="1"}', values: '0+10x4 45x10'}
-      - {series: 'kiwi_raft_commit_index{job="kiwi", instance="a", node="1"}', values: '0+10x4 40x10'}
-      - {series: 'kiwi_raft_log_last_index{job="kiwi", instance="b", node="2"}', values: '0+10x4 40x10'}
-      - {series: 'kiwi_raft_commit_index{job="kiwi", instance="b", node="2"}', values: '0+10x4 40x10'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 3m
-        exp_samples: [{labels: '{alertname="KiwiWriteStall", instance="a"}', value: 1}]
-
-  - name: A circuit breaker opens, also between two scrapes
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_breaker_state{job="kiwi", instance="a", priority="low"}', values: '0x4 1x10'}
-      - {series: 'kiwi_breaker_state{job="kiwi", instance="a", priority="normal"}', values: '0x14'}
       - {series: 'kiwi_breaker_opened_total{job="kiwi", instance="a", priority="normal"}', values: '0x4 1x10'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, priority) (ALERTS{alertstate="firing"})
         eval_time: 1m30s
         exp_samples:
-          - {labels: '{alertname="KiwiBreakerOpen", priority="low"}', value: 1}
           - {labels: '{alertname="KiwiBreakerOpen", priority="normal"}', value: 1}
 
-  - name: One certificate nears its expiry, and a renewed one cannot be loaded
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_tls_certificate_expiry_time_seconds{job="kiwi", instance="a", certificate="server"}', values: '1209900x40'}
-      - {series: 'kiwi_tls_certificate_expiry_time_seconds{job="kiwi", instance="b", certificate="server"}', values: '9000000x40'}
-      - {series: 'kiwi_tls_reload_failed{job="kiwi", instance="b"}', values: '0x4 1x36'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 7m
-        exp_samples:
-          - {labels: '{alertname="KiwiCertificateExpiry", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiCertificateNotLoaded", instance="b"}', value: 1}
-
-  - name: One node's users are loaded at once, and another's are not
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
-      - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="b"}', values: '0x4 2x36'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 7m
-        exp_samples:
-          - {labels: '{alertname="KiwiUsersNotApplied", instance="b"}', value: 1}
-
-  - name: One key source fails for a moment, and another for good
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
-      - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="b"}', values: '0x4 1x36'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 7m
-        exp_samples:
-          - {labels: '{alertname="KiwiKeySourceFailed", instance="b"}', value: 1}
-
-  - name: One node heals its damage, and another cannot
+  - name: A node finds damage
     interval: 15s
     input_series:
       - *monitored
       - {series: 'kiwi_raft_damage_found_total{job="kiwi", instance="a", node="1"}', values: '0x4 1x300'}
-      - {series: 'kiwi_raft_repairing{job="kiwi", instance="a", node="1"}', values: '0x4 1 0x300'}
-      - {series: 'kiwi_raft_repairing{job="kiwi", instance="b", node="2"}', values: '0x4 1x30 0x270'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 7m
         exp_samples:
           - {labels: '{alertname="KiwiDiskDamage", instance="a"}', value: 1}
-          - {labels: '{alertname="KiwiNodeNotRepaired", instance="b"}', value: 1}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 70m}
 
-  - name: A store and its machine fill up; a cache is always full, and an old -OOM does not count
+  - name: A store and its machine fill up, and an old -OOM does not count
     interval: 15s
     input_series:
       - *monitored
-      - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="keyspace"}', values: '50x4 95x20'}
-      - {series: 'kiwi_maxmemory_bytes{job="kiwi", instance="a", eviction="no"}', values: '100x24'}
       - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="resident"}', values: '80x4 180x20'}
       - {series: 'kiwi_memory_limit_bytes{job="kiwi", instance="a"}', values: '200x24'}
       - {series: 'kiwi_errors_total{job="kiwi", instance="a", code="OOM"}', values: '_x10 3x3 stale 3x9'}
-      - {series: 'kiwi_memory_bytes{job="kiwi-cache", instance="b", kind="keyspace"}', values: '100x24'}
-      - {series: 'kiwi_maxmemory_bytes{job="kiwi-cache", instance="b", eviction="yes"}', values: '100x24'}
-      - {series: 'kiwi_memory_bytes{job="kiwi-unlimited", instance="c", kind="keyspace"}', values: '100x24'}
-      - {series: 'kiwi_maxmemory_bytes{job="kiwi-unlimited", instance="c", eviction="no"}', values: '0x24'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples:
-          - {labels: '{alertname="KiwiMaxmemoryNearlyReached", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiOutOfMemory", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiMemoryPressure", job="kiwi"}', value: 1}
       - {expr: 'ALERTS{alertname="KiwiOutOfMemory"}', eval_time: 5m30s}  # The failed scrape was two minutes ago.
@@ -376,11 +280,10 @@ tests:
         eval_time: 12m
         exp_samples: [{labels: '{job="kiwi-old"}', value: 1}, {labels: '{job="kiwi-never"}', value: 1}]
 
-  - name: A checkpoint, an audit log and an archiver fail; another archiver keeps up with many writes
+  - name: An audit log and an archiver fail; another archiver keeps up with many writes
     interval: 15s
     input_series:
       - *monitored
-      - {series: 'kiwi_raft_checkpoint_ok{job="kiwi", instance="a", node="1"}', values: '1x4 0x50'}
       - {series: 'kiwi_audit_lost_lines_total{job="kiwi", instance="a", reason="overflow"}', values: '0x54'}
       - {series: 'kiwi_audit_write_errors_total{job="kiwi", instance="a"}', values: '0x4 1+1x50'}
       - {series: 'kiwi_audit_lost_lines_total{job="kiwi-busy", instance="b", reason="rate"}', values: '0+5x54'}
@@ -393,38 +296,13 @@ tests:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples:
-          - {labels: '{alertname="KiwiCheckpointFailed", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiAuditLinesLost", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiArchiveBehind", job="kiwi"}', value: 1}
 
-  - name: Shard 3 is cut off, and sees the others as failed
+  - name: The migrations of one shard fail, and those of another mostly succeed
     interval: 15s
     input_series:
       - *monitored
-      - {series: 'kiwi_shard_info{job="kiwi-1", instance="a", sharded_cluster="7", shard="1"}', values: '1x14'}
-      - {series: 'kiwi_shard_info{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '1x14'}
-      - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x14'}
-      - {series: 'kiwi_shard_failed{job="kiwi-1", instance="a", sharded_cluster="7", shard="1", failed="3"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-2", instance="b", sharded_cluster="7", shard="2", failed="3"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", failed="1"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", failed="2"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '1x14'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="d", sharded_cluster="7", shard="2"}', values: '0+15x14'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x3 5+15x10'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, job, failed) (ALERTS{alertstate="firing"})
-        eval_time: 3m
-        exp_samples:
-          - {labels: '{alertname="KiwiShardDown", failed="3"}', value: 1}
-          - {labels: '{alertname="KiwiFirstShardUnreachable", job="kiwi-3"}', value: 1}
-
-  - name: A migration stays committed, those of another shard fail, and a third shard copies for long
-    interval: 15s
-    input_series:
-      - *monitored
-      - {series: 'kiwi_shard_migrations_running{job="kiwi-1", instance="a", sharded_cluster="7", shard="1", phase="committed"}', values: '0x4 1x36'}
-      - {series: 'kiwi_shard_migrations_running{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", phase="copying"}', values: '1x40'}
       - {series: 'kiwi_shard_migrations_total{job="kiwi-2", instance="b", sharded_cluster="7", shard="2", result="aborted"}', values: '0x8 1x8 2x8 3x14'}
       - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", result="aborted"}', values: '0x8 1x32'}
       - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", result="committed"}', values: '0+1x40'}
@@ -433,7 +311,6 @@ tests:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 9m
         exp_samples:
-          - {labels: '{alertname="KiwiMigrationStuck", job="kiwi-1"}', value: 1}
           - {labels: '{alertname="KiwiMigrationsFailing", job="kiwi-2"}', value: 1}
 
   - name: Users change all the time; one shard follows, one does not, and one belongs to another cluster
@@ -492,23 +369,3 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="KiwiNotMonitored"}', value: 1}
-
-  - name: One member vanishes, and in another cluster one is only down
-    interval: 15s
-    input_series:
-      - {series: 'up{job="kiwi", instance="a"}', values: '1x20'}
-      - {series: 'up{job="kiwi", instance="c"}', values: '1x4 stale'}
-      - {series: 'kiwi_raft_term{job="kiwi", instance="c", node="3"}', values: '1x4 stale'}
-      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="2"}', values: '1x20'}
-      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="3"}', values: '1x4 0x15'}
-      - {series: 'up{job="kiwi-2", instance="e"}', values: '1x20'}
-      - {series: 'kiwi_raft_leader{job="kiwi-2", instance="e", node="1"}', values: '1x20'}
-      - {series: 'up{job="kiwi-2", instance="f"}', values: '1x4 0x15'}
-      - {series: 'kiwi_raft_link_up{job="kiwi-2", instance="e", node="1", peer="3"}', values: '1x4 0x15'}
-    promql_expr_test:
-      - *nothing_yet
-      - expr: count by (alertname, job, peer) (ALERTS{alertstate="firing"})
-        eval_time: 4m
-        exp_samples:
-          - {labels: '{alertname="KiwiMemberVanished", job="kiwi", peer="3"}', value: 1}
-          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi-2"}', value: 1}

@@ -94,6 +94,12 @@ BREAKER = {0: ("closed", "green"), 1: ("open", "red"), 2: ("half open", "yellow"
 ROLES = {1: ("follower", "blue"), 2: ("candidate", "yellow"), 3: ("leader", "green")}
 ROLE = ('sum by (node) (kiwi_raft_role{role="follower"} or 2 * kiwi_raft_role{role=~".*candidate"} '
         'or 3 * kiwi_raft_role{role="leader"})')
+SEVERITIES = {0: ("healthy", "green"), 1: ("warning", "blue"), 2: ("degraded", "yellow"), 3: ("unavailable", "red")}
+SEVERITY = ('(kiwi_condition{severity="warning"} or 2 * kiwi_condition{severity="degraded"} '
+            'or 3 * kiwi_condition{severity="unavailable"})')
+# A node without conditions gets one healthy band, so that an empty panel always means missing data.
+CONDITIONS = (f'max by (instance, name) ({SEVERITY}) > 0 '
+              'or label_replace(max by (instance) (kiwi_condition) == 0, "name", "none", "", "")')
 UNCOMMITTED = 'kiwi_raft_log_last_index - kiwi_raft_commit_index'
 
 DASHBOARDS = {
@@ -148,6 +154,12 @@ DASHBOARDS = {
             number("Largest lag", "s", "max(kiwi_raft_peer_lag_seconds)"),
             number("Leader changes", "none", "round(max(increase(kiwi_raft_leader_changes_total[$__range])))",
                    about="In the time shown."),
+        ],
+        "Conditions": [
+            states("Health", SEVERITIES, total(SEVERITY, "instance", "max"),
+                   about="The most severe condition of each node. A gap means that the node did not answer."),
+            states("Conditions", SEVERITIES, ("{{instance}} {{name}}", CONDITIONS),
+                   about="docs/guides/runbooks.md explains each condition."),
         ],
         "Leadership": [
             states("Roles", ROLES, called("node {{node}}", ROLE)),
@@ -213,8 +225,8 @@ DASHBOARDS = {
             graph("Duration", "s", total("kiwi_checkpoint_seconds", "instance", "max")),
             graph("Size", "bytes", total("kiwi_checkpoint_bytes", "instance")),
             graph("Finished", "short", increase("kiwi_raft_checkpoints_total", "instance")),
-            states("Result of the last one", {0: ("failed", "red"), 1: ("ok", "green")},
-                   total("kiwi_raft_checkpoint_ok", "instance", "min")),
+            states("Result of the last one", {0: ("ok", "green"), 1: ("failed", "red")},
+                   total('kiwi_condition{name="checkpoint-failed"}', "instance", "max")),
         ],
         "Disk": [
             graph("Free space", "percentunit", called(

@@ -157,7 +157,7 @@ def test_the_services_form_a_cluster_that_prometheus_watches(project):
     assert [project.command(name, "GET", "greeting") for name in NODES] == ["hello"] * 3
     assert "leader" in project.compose("exec", "-T", "kiwi2", "kiwi-ctl", "status")
     wait_until("all targets are up", lambda: project.prometheus("targets").count('"health":"up"') == 3, SECONDS, 0.5)
-    assert "KiwiNoLeader" in project.prometheus("rules")
+    assert "KiwiClusterDown" in project.prometheus("rules")
 
     project.lose("kiwi1")
     wait_until("the others take writes", lambda: project.command("kiwi2", "SET", "greeting", "again") == "OK", SECONDS)

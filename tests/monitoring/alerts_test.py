@@ -14,6 +14,8 @@ import pytest
 from testing import paths
 from testing.cluster import Cluster
 from testing.ctl import ctl, succeeded
+from testing.exposition import scrape
+from testing.ports import free_port
 from testing.resp import RespError, ok
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
@@ -127,15 +129,16 @@ def leaders_cut_off(cluster):
     yield
 
 
+# Each fault has the alerts that it must raise, as Prometheus.alerts names them.
 DRILLS = [
     (slow_disk, {"KiwiSlowSyncs"}),
-    (node_cut_off, {"KiwiPartition", "KiwiReplicationLag", "KiwiNodeCannotServe"}),
-    (disks_of_a_majority_fail, {"KiwiWriteStall", "KiwiNodeCannotServe"}),
-    (node_stopped, {"KiwiNodeCannotServe", "KiwiReplicationLag"}),
-    (majority_stopped, {"KiwiNoLeader"}),
-    (all_stopped, {"KiwiNoLeader", "KiwiNodeCannotServe"}),
-    (disk_nearly_full, {"KiwiDiskSpace"}),
-    (memory_full, {"KiwiMaxmemoryNearlyReached", "KiwiOutOfMemory"}),
+    (node_cut_off, {"KiwiNodeUnavailable", "member-down"}),
+    (disks_of_a_majority_fail, {"KiwiClusterDown", "KiwiNodeUnavailable"}),
+    (node_stopped, {"KiwiNodeUnavailable", "member-down"}),
+    (majority_stopped, {"KiwiClusterDown"}),
+    (all_stopped, {"KiwiClusterDown", "KiwiNodeUnavailable"}),
+    (disk_nearly_full, {"disk-low"}),
+    (memory_full, {"maxmemory", "KiwiOutOfMemory"}),
     (requests_time_out, {"KiwiBreakerOpen"}),
     (leaders_cut_off, {"KiwiRepeatedElections"}),
 ]
@@ -153,10 +156,25 @@ def drill(cluster, prometheus, fault, expected):
         wait_until("all alerts end", lambda: not prometheus.alerts() - {"KiwiRepeatedElections"}, SECONDS, 1)
 
 
-def test_each_alert_links_to_its_runbook():
+def test_each_alert_and_each_condition_has_a_runbook_and_no_runbook_is_stale(start_node):
     alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
-    assert re.findall(r"runbook_url: .*/guides/runbooks\.md#(\w+)'", RULES.read_text()) == [a.lower() for a in alerts]
-    assert sorted(re.findall(r"^## (\w+)$", (DOCS / "guides" / "runbooks.md").read_text(), re.M)) == sorted(alerts)
+    anchors = re.findall(r"/guides/runbooks\.md#(\w*)", RULES.read_text())
+    assert len(anchors) == len(alerts)
+    # The rules on conditions compute their anchors, which kiwi_test.yml checks.
+    assert [alert for alert, anchor in zip(alerts, anchors) if anchor != alert.lower()] == [
+        "KiwiNodeUnavailable", "KiwiNodeDegraded", "KiwiNodeWarning"]
+
+    samples = scrape(start_node({"metrics.port": free_port()}).metrics_port)["kiwi_condition"].samples
+    conditions = [dict(labels) for _, labels in samples]
+    expected = [(f"Severity {each['severity']}", each["name"]) for each in conditions]
+    expected += [("Alerts", alert) for alert in alerts]
+    parts = re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", (DOCS / "guides" / "runbooks.md").read_text(), re.M | re.S)
+    runbooks = [(part, name) for part, text in parts for name in re.findall(r"^### (.*)$", text, re.M)]
+    assert sorted(runbooks) == sorted(expected)
+    # The rules and the dashboards name a few conditions themselves.
+    named = re.findall(r'"([\w-]+)"', re.search(r"eq \$labels.name (.*?)}}", RULES.read_text())[1])
+    named += re.findall(r'kiwi_condition{name="(.*?)"', (DOCS / "grafana" / "dashboards.py").read_text())
+    assert set(named) <= {each["name"] for each in conditions}
 
 
 def test_the_rules_use_only_documented_metrics():
@@ -188,9 +206,9 @@ def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_ar
         for server in old:
             server.kill()
         restart_old("s" * 32)
-        wait_until("both are fenced", lambda: len(prometheus.query('kiwi_node_state{state="fenced"} == 1')) == 2)
-        wait_until("only that is reported", lambda: prometheus.alerts("") & {"KiwiTwoLeaders", "KiwiNodeOutOfService"}
-                   == {"KiwiNodeOutOfService"})
+        wait_until("both are fenced", lambda: len(prometheus.query('kiwi_condition{name="fenced"} == 1')) == 2)
+        wait_until("only that is reported", lambda: prometheus.alerts("") & {"KiwiTwoLeaders", "KiwiNodeUnavailable"}
+                   == {"KiwiNodeUnavailable"})
 
 
 @pytest.mark.slow

@@ -82,8 +82,12 @@ class Prometheus:
         return [(s["metric"], float(s["value"][1])) for s in self.get("query", query=expression)["result"]]
 
     def alerts(self, state="firing"):
-        """Returns the names of the alerts in this state. An empty `state` selects all pending and firing ones."""
-        return {a["labels"]["alertname"] for a in self.get("alerts")["alerts"] if state in ("", a["state"])}
+        """Returns the names of the alerts in this state. An empty `state` selects all pending and firing ones.
+
+        An alert that has a label for its condition goes by the condition's name.
+        """
+        return {a["labels"].get("name", a["labels"]["alertname"])
+                for a in self.get("alerts")["alerts"] if state in ("", a["state"])}
 
 
 class Load:

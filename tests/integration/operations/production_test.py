@@ -133,7 +133,7 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         site.set_up()
         site.follow(4, f"unset REDISCLI_AUTH; {REDIS_CLI} get greeting", "NOAUTH …")
         assert site.run(4, "redis-cli -h 10.0.0.1 ping").returncode != 0, "the port takes only TLS"
-        assert "KiwiNoLeader" in site.follow(4, "curl -s http://127.0.0.1:9090/api/v1/rules")
+        assert "KiwiClusterDown" in site.follow(4, "curl -s http://127.0.0.1:9090/api/v1/rules")
 
         site.follow_operations("Replace a node")
         site.servers[1].kill()
