@@ -88,6 +88,11 @@ void Findings::AddGroup(const std::string& shard, const Value& status,
   std::map<std::string, const Value*> nodes = {{status["node_id"].text, &status}};
   for (const auto& [id, own] : members) nodes.emplace(id, &own);
   for (const auto& [id, own] : nodes) {
+    // If the leader stops next, the others must already be connected to each other.
+    for (const Value& other : (*own)["members"].items) {
+      if (!IsReachable(other) || other["ready"].text == "no")
+        unseen_ = PlaceOf(shard, {id}) + ": it does not see node " + other["id"].text + " as ready";
+    }
     for (Finding& finding : ConditionsOf(*own)) {
       if (own == &status && finding.severity == Severity::kUnavailable && outage_.empty())
         outage_ = PlaceOf(shard, {id}) + ": " + finding.message;
@@ -150,7 +155,7 @@ std::string Findings::Unsettled(std::map<std::string, int64_t>* commits) const {
     if (member.applied < goal)
       return fmt::format("{}: it has {} entries left to apply", node, goal - member.applied);
   }
-  return {};
+  return unseen_;
 }
 
 std::string Findings::Text(int64_t now_unix_ms) const {

@@ -64,6 +64,7 @@ class Findings {
   std::vector<Finding> findings_;
   std::vector<Progress> members_;
   std::string outage_;  // The first reason why the cluster is down.
+  std::string unseen_;  // Names a member that another one does not see as ready.
 };
 
 // Returns true if the node that lists `member` in its reply to RAFT.STATUS is connected to it.

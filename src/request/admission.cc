@@ -331,6 +331,10 @@ bool UsesKeyspace(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.multi.can_exec() : IsOnKeyspace(*request.command);
 }
 
+bool HasCaughtUpOnce(raft::Node& node) {
+  return node.ReadAllowed() || node.FreshWithin(std::numeric_limits<int64_t>::max());
+}
+
 bool IsKnownToWrite(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.multi.can_exec() && session.multi.queue.has_data_write()
                            : IsDataWrite(*request.command);
@@ -410,7 +414,9 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     return reject(gate_->Error());
   }
   if (command.Is(Special::kPing) && !session.in_transaction()) {
-    if (const std::string error = gate_->PingError(); !error.empty() && !MayReadStale(session))
+    // Even stale reads fail on a node that has never caught up, because its users may be outdated.
+    if (const std::string error = gate_->PingError();
+        !error.empty() && !(HasCaughtUpOnce(*node_) && MayReadStale(session)))
       return reject(error);
   }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
@@ -460,10 +466,7 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
 
 // Returns true if the slot map may be outdated, because the node has never caught up since it
 // started.
-bool Admission::MayLackSlotMap() const {
-  return gate_->open() && !node_->ReadAllowed() &&
-         !node_->FreshWithin(std::numeric_limits<int64_t>::max());
-}
+bool Admission::MayLackSlotMap() const { return gate_->open() && !HasCaughtUpOnce(*node_); }
 
 bool Admission::Serves(const Batch& batch) const {
   const Command& command = *batch.requests[batch.pass.next].command;

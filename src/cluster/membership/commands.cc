@@ -315,7 +315,7 @@ constexpr CommandSpec kRaftCommands[] = {
          {.for_recovery = true}),
     Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Bootstraps or joins a cluster."),
     Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
-    Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
+    Spec("raft.status", RaftStatus, -1, kAtOnce | kAllowBusy, kNoKeys,
          {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",
           "Returns the role, term, leader, members, log positions and conditions. TEXT formats "
           "them for people "
