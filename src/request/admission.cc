@@ -209,7 +209,7 @@ std::string DeniedInExecError(const acl::Denied& denied) {
 }  // namespace
 
 void Authorizer::ConfirmLogin(Batch& batch) {
-  if (!gate_->checked_in()) return;
+  if (!gate_->checked_in() || gate_->loading()) return;
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return;
   users_->NoteCaughtUp();
   if (batch.session().login.Refresh()) batch.session().login.Confirm();
@@ -241,6 +241,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   const bool needs_proof = (sensitive || command.spec->for_recovery) && !IsTrusted(batch.session());
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
+  // A sole voter that is replaying knows only the users of its checkpoint.
+  if (needs_proof && gate_->loading()) return recorder_->Reject(batch, request, gate_->Error());
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
     if (!batch.pass.reads_refused)

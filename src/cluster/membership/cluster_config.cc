@@ -195,8 +195,8 @@ Status ClusterConfig::PresumeNewestUsers() {
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // Scan the log for ACL user changes. A sole voter can skip this, because it applies all entries
-  // before serving, unless it is stuck at a record that it cannot apply.
+  // Scan the log for ACL user changes. A sole voter can skip this, because it refuses all
+  // commands that need a permission until it has applied the whole log, unless a record stops it.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.failures != 0) {
