@@ -20,6 +20,8 @@ from testing.processes import SPAWN
 from testing.server import FAULTS
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 PROCESSES = 4
 CLIENTS_PER_PROCESS = 5
 MOST_NODES = 32
@@ -37,7 +39,7 @@ class Run:
         args = {**FAULTS, "raft.checkpoint-entries": 1500}  # A node that lags then needs a snapshot.
         if readindex:
             args["raft.read-mode"] = "readindex"
-        self.cluster = cluster or Cluster(args | (options or {}), nodes)
+        self.cluster = cluster or Cluster(args | (options or {}), nodes, metrics=True)
         self.ports = SPAWN.Array("i", MOST_NODES)
         skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {

@@ -14,6 +14,8 @@ from testing.leader_changes import OPTIONS, WAYS, bring_back, depose
 from testing.resp import RespError, ok
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.probed
+
 INCREMENT = "return redis.call('INCR', KEYS[1])"
 DEPTH = 8
 PATIENCE_SECONDS = 2  # A client with ONCE tries another node after this time.

@@ -4,6 +4,7 @@ import time
 from fault import HEAL_SECONDS, Fault
 from member_faults import DamagedDisk, EmptiedDisk, Replacement, Restart, RestoredBackup
 from testing.disk_damage import lose_log_summary
+from testing.prober import Prober
 from testing.resp import ok
 from testing.wait import wait_until
 
@@ -306,7 +307,12 @@ class Nemesis:
                 time.sleep(self.chance.uniform(0.0, 0.5))
         if not begun:
             return
-        time.sleep(self.chance.choice((0.2, 1.0, 2.5, 5.0)) * self.chance.uniform(0.5, 1.5))
+        seconds = self.chance.choice((0.2, 1.0, 2.5, 5.0)) * self.chance.uniform(0.5, 1.5)
+        end = time.monotonic() + seconds
+        # No fault outlasts the prober's patience by itself, so the longer ones stay until the nodes report them.
+        if seconds > 3 and Prober.current:
+            Prober.current.await_verdict()
+        time.sleep(max(0, end - time.monotonic()))
         # Resume paused nodes first, so that they receive the commands that heal the other faults.
         for fault in sorted(begun, key=lambda f: (not isinstance(f, Pause), f.alone)):
             fault.heal()

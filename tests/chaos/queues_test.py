@@ -13,6 +13,8 @@ from testing.cluster import Cluster
 from testing.resp import RespError, encode
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 JOBS_A_SECOND = 300  # for each queue
 DRAIN_SECONDS = 60
 

@@ -16,6 +16,8 @@ from testing.server import FAULTS
 from testing.shards import Shards, key_slot, shard_status
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.probed
+
 SKEW_MS = 100
 
 
@@ -71,7 +73,8 @@ class Mover(threading.Thread):
 
 class ShardedRun(chaos_test.Run):
     def __init__(self, folder, seed, shards, nodes, *, faults=(), without=(), options=None):
-        self.shards = Shards(shards, nodes, args={**FAULTS, "raft.checkpoint-entries": 1500, **(options or {})}).start()
+        args = {**FAULTS, "raft.checkpoint-entries": 1500, **(options or {})}
+        self.shards = Shards(shards, nodes, args=args, metrics=True).start()
         super().__init__(folder, seed, nodes, cluster=self.shards.clusters[0])
         # Each migration may shift a time to live by the difference of two clocks.
         self.settings |= {"sharded": True, "skew_ms": SKEW_MS, "expiry_slack_ms": 30 + 6 * SKEW_MS}

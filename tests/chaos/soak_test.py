@@ -14,6 +14,8 @@ from testing.cluster import wait_equal
 from testing.mixed_load import MixedLoad
 from testing.upgrades import next_build, restart_with
 
+pytestmark = pytest.mark.probed
+
 SUCCESS_MIN = 0.999
 MEMORY_GROWTH_MAX = 1.1
 DESCRIPTOR_GROWTH_MAX = 4

@@ -175,6 +175,14 @@ def wait_state(server, state, reason=""):
         raise TimeoutError(f"{error}; it reports {server.status().get('write_fault')!r}") from None
 
 
+def wait_condition(server, name):
+    """Waits until RAFT.STATUS lists the condition."""
+    try:
+        wait_until(f"{server} reports {name}", lambda: name in server.conditions(), pause=0.03)
+    except TimeoutError as error:
+        raise TimeoutError(f"{error}; it reports {server.conditions()}") from None
+
+
 def wait_equal(servers):
     """Waits until all servers have the same applied index and the same data."""
     def equal():

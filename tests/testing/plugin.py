@@ -15,6 +15,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.keys import rotating_keys
+from testing.prober import Prober
 from testing.server import Reference, Server, Supervisor, tail
 from testing.shards import Shards
 
@@ -29,9 +30,12 @@ def pytest_addoption(parser):
     add("--fail-on-skip", action="store_true", help="treat a skipped test or module as a failure")
     add("--soak", action="store_true", help="run the tests marked soak instead of the others")
     add("--encrypt", action="store_true", help="encrypt the data of all servers, and keep rotating their keys")
+    add("--probe", action="store_true", help="run the prober in all tests, although it disturbs some")
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
     add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
     add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
+    add("--megabytes", type=int, default=50, help="the size of the data in the tests of rolling restarts")
+    add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
     add("--cells", type=int, default=100, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 
@@ -120,6 +124,20 @@ def supervise_servers(request, tmp_path, monkeypatch):
         yield
     if failures := supervisor.finish():
         pytest.fail("\n\n".join(failures), pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def probe_servers(request, supervise_servers):
+    """Runs the prober in a test with the marker `probed`, and fails if a report of health contradicts it."""
+    marker = request.node.get_closest_marker("probed")
+    if not (marker or request.config.option.probe):
+        yield
+        return
+    prober = Prober.current = Prober(request.node.stash[SUPERVISOR].servers, **(marker.kwargs if marker else {}))
+    yield
+    Prober.current = None
+    if failures := prober.finish():
+        pytest.fail("\n".join(failures), pytrace=False)
 
 
 @pytest.fixture

@@ -19,6 +19,10 @@ class Relay:
         """Returns false to close the connection instead of passing on `data`. Subclasses override it."""
         return True
 
+    def rewrite(self, data):
+        """Returns the bytes to pass on instead of `data`. Subclasses override it."""
+        return data
+
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
@@ -37,7 +41,7 @@ class Relay:
         with contextlib.suppress(OSError):
             while (data := a.recv(65536)) and self.passes(data):
                 self.bytes += len(data)
-                b.sendall(data)
+                b.sendall(self.rewrite(data))
         for end in (a, b):
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)

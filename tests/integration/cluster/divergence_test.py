@@ -4,10 +4,12 @@ import shutil
 
 import pytest
 
-from testing.cluster import STEADY, wait_equal
+from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.ctl import ctl, succeeded, try_recover
 from testing.resp import error_of, info, ok
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.probed
 
 QUICK = {"raft.checksum-interval-ms": 50}
 PLANTED = "planted-divergence"
@@ -91,6 +93,7 @@ def test_without_a_majority_writes_wait_for_the_operator(start_cluster):
     wait_state(cluster.alive(), "disputed")
     for node in cluster.alive():
         assert error_of(node.command("SET", "a", 1)).startswith("MISCONF")
+        wait_condition(node, "disputed")
     ok(leader.command("RAFT.DIVERGENCE", "REPAIR"))
     wait_state(cluster.alive(), "none")
     wait_until("the old leader has the chosen data", lambda: leader.ask("EXISTS", PLANTED) == 1)
@@ -120,6 +123,7 @@ def test_a_diverged_last_survivor_can_be_recovered(start_cluster):
     wait_healthy(cluster)
 
 
+@pytest.mark.probed(writes=False)
 def test_a_single_node_reports_a_replay_that_differs(start_node):
     node = start_node({"raft.checksum-interval-ms": 0})
     plant(node)

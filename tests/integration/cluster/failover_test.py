@@ -12,6 +12,8 @@ from testing.resp import RespError, encode, error_of, info, ok
 from testing.server import FAULTS
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 BACK_SECONDS = 30  # Service must resume within this time. On an idle machine it takes three seconds.
 
 

@@ -9,6 +9,8 @@ from testing.resp import RespError, ok
 from testing.server import Server
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed(writes=False)
+
 WAIT_FOR_CREATE = {"raft.bootstrap": "no"}
 
 

@@ -7,6 +7,8 @@ from testing.resp import RespError
 from testing.server import FAULTS
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 
 def grow(cluster, node_id, votes=True):
     """Starts an empty node and lets it join; returns it once it votes and takes clients, or has the data."""

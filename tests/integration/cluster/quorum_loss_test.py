@@ -7,11 +7,13 @@ import subprocess
 
 import pytest
 
-from testing.cluster import STEADY, wait_equal
+from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.resp import encode, error_of, ok
 from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.probed(writes=False)
 
 
 def await_state(server, state):
@@ -162,6 +164,7 @@ def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path
     wait_until("they take a write", lambda: older[0].ask("SET", "key", "second history") == "OK")
     keeper.start(wait=False)
     await_state(keeper, "needs-recovery")
+    wait_condition(keeper, "log-diverged")
     assert "loses" in recover(cluster.servers, "--from-node", keeper.id)
     assert [server.command("GET", "key") for server in cluster.servers] == [b"first history"] * 3
 

@@ -6,6 +6,8 @@ from testing.resp import ok
 from testing.server import FAULTS, LOG_ENGINES
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed(writes=False)
+
 VALUE_BYTES = 10_000
 
 

@@ -10,6 +10,8 @@ from testing.resp import RespError, ok
 from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed(writes=False)
+
 
 @pytest.fixture
 def cluster(start_cluster):

@@ -15,6 +15,8 @@ from testing.resp import ok
 from testing.server import LOG_ENGINES
 from testing.wait import join_all
 
+pytestmark = pytest.mark.probed
+
 LONG_RUNS = [pytest.param(engine, 50 if engine == "segments" else 10, marks=pytest.mark.soak) for engine in LOG_ENGINES]
 EXAMPLE_ENGINES = [name for path in sorted(paths.ROOT.glob("examples/*/CMakeLists.txt"))
                    for name in re.findall(r"kiwi_storage_example\((\w+)", path.read_text())]

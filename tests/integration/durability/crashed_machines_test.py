@@ -11,6 +11,8 @@ from testing.server import FAULTS
 from testing.shards import await_state
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed(writes=False)
+
 LAX = {**FAULTS, "raft.fsync": "everysec", "fault.boot-id": "one"}
 TOLD = "run kiwi-ctl recover"
 

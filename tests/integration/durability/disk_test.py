@@ -13,6 +13,8 @@ from testing.load import Writer
 from testing.server import FAULTS, LOG_ENGINES, REPORT_UNKNOWN
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.probed
+
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT)"
 
 

@@ -17,6 +17,8 @@ from testing.server import REPORT_UNKNOWN
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.probed
+
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|LOADING|NOTLEADER)"
 DISK_MB = 64
 BACKENDS = ["segments", "rocksdb", "leveldb"]

@@ -8,13 +8,15 @@ import shutil
 
 import pytest
 
-from testing.cluster import Cluster, create, wait_equal
+from testing.cluster import Cluster, create, wait_condition, wait_equal
 from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import BLOCK, DAMAGES, allow_read_errors, damage_file, find_file, segments, used_bytes
 from testing.resp import RespError
 from testing.server import FAULTS
 from testing.shards import await_state
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.probed(writes=False)
 
 OPTIONS = {"raft.checkpoint-bytes": "4mb", "raft.log-cache-bytes": "64kb"}  # Segments then have 1 MB.
 SCRUB = {"storage.scrub-interval-ms": 100, "storage.scrub-bytes-per-second": "1gb"}
@@ -213,6 +215,8 @@ def test_a_damaged_member_waits_for_an_intact_majority(start_cluster, chance):
         damaged.start(wait=False)
         wait_until("the node says why it waits", lambda: "has lost data" in damaged.status().get("write_fault", ""))
         assert isinstance(behind.command("SET", "lost", 1), RespError)
+    for name in ("repairing", "not-voting"):
+        wait_condition(damaged, name)
     assert "is missing" in (damaged.folder / "quarantine/1/reason").read_text()
     damaged.kill()
     check = ctl("check", damaged.folder)

@@ -17,6 +17,8 @@ from testing.resp import error_of, ok
 from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status, start_uninitialized
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed(writes=False)
+
 
 def copy_disk(server, path):
     """Copies the data of a running server, as a volume snapshot does."""

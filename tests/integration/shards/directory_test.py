@@ -15,6 +15,8 @@ from testing.shards import (SLOTS, Shards, await_migration, await_state, key_slo
                             shard_status, start_uninitialized)
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 
 def cluster_info(server):
     return dict(line.split(":") for line in server.command("CLUSTER", "INFO").decode().split())

@@ -15,6 +15,8 @@ from testing.resp import error_of, ok
 from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts, start_uninitialized
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.probed
+
 KEYS = [f"key{i}" for i in range(200)]
 
 

@@ -8,6 +8,8 @@ from testing.resp import RespError, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.probed
+
 SLOT = key_slot("{t}")
 
 
