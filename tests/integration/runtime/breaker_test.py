@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from testing.cluster import wait_condition
 from testing.resp import RespError, encode, info
 from testing.server import FAULTS
 from testing.wait import join_all, wait_until
@@ -270,6 +271,7 @@ def test_failures_of_high_open_all(start_node):
     with under_load(node, high=10) as loads:
         assert operator.command("FAULT.INJECT", "slow-disk", 500)
         wait_until("all open", lambda: states(operator) == ("open",) * 3)
+        wait_condition(node, "overloaded")
         wait_until("high is refused", lambda: loads["high"].refusals > 0)
         assert refused(normal.command("GET", "k"), "normal")
         assert transitions(operator)[:3] == [("high", "closed", "open", "failures"),

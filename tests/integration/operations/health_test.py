@@ -1,0 +1,645 @@
+"""Every report of a node's health shows the same conditions, and each condition ends when its remedy is followed."""
+import contextlib
+import json
+import os
+import pathlib
+import re
+import socket
+import threading
+import time
+
+import pytest
+
+from testing import certificates, paths
+from testing.cluster import STEADY, Cluster, create, wait_condition, wait_state
+from testing.ctl import ctl, refusal, succeeded
+from testing.exposition import probe, scrape
+from testing.ports import free_port
+from testing.prober import Prober
+from testing.resp import as_dict, encode, error_of, info, ok
+from testing.server import FAULTS, PROCESS_SECONDS, Server
+from testing.shards import await_migration, migrate_command
+from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.wait import join_all, wait_until
+
+WARNING, DEGRADED, UNAVAILABLE = "warning", "degraded", "unavailable"
+READY, UNREADY = True, False
+# The severity of each condition that this file provokes, and whether the node stays ready.
+KINDS = {
+    "busy": (UNAVAILABLE, UNREADY),
+    "catching-up": (UNAVAILABLE, UNREADY),
+    "certificate-expiring": (WARNING, READY),
+    "certificate-not-loaded": (WARNING, READY),
+    "checkpoint-failed": (DEGRADED, READY),
+    "disk-full": (UNAVAILABLE, READY),
+    "disk-low": (DEGRADED, READY),
+    "disk-stalled": (DEGRADED, READY),
+    "lagging": (DEGRADED, READY),
+    "loading": (UNAVAILABLE, UNREADY),
+    "log-full": (UNAVAILABLE, UNREADY),
+    "maxclients": (DEGRADED, READY),
+    "maxmemory": (DEGRADED, READY),
+    "member-behind": (DEGRADED, READY),
+    "member-down": (DEGRADED, READY),
+    "migration-stuck": (DEGRADED, READY),
+    "no-quorum": (UNAVAILABLE, UNREADY),
+    "not-voting": (DEGRADED, UNREADY),
+    "paused": (DEGRADED, READY),
+    "read-only": (DEGRADED, READY),
+    "reads-stalled": (UNAVAILABLE, UNREADY),
+    "save-failed": (WARNING, READY),
+    "settings-not-in-force": (WARNING, READY),
+    "shard-down": (DEGRADED, READY),
+    "shutting-down": (UNAVAILABLE, UNREADY),
+    "storage-failed": (UNAVAILABLE, UNREADY),
+    "too-few-replicas": (UNAVAILABLE, UNREADY),
+    "too-few-voters": (DEGRADED, READY),
+    "writes-stalled": (UNAVAILABLE, UNREADY),
+}
+# The tests of other features provoke the remaining conditions.
+ELSEWHERE = {
+    "disputed": "cluster/divergence_test.py",
+    "fenced": "cluster/identity_test.py",
+    "key-source-failed": "durability/encryption_test.py",
+    "log-diverged": "cluster/quorum_loss_test.py",
+    "needs-recovery": "cluster/identity_test.py",
+    "not-voting": "durability/repair_test.py",
+    "overloaded": "runtime/breaker_test.py",
+    "repairing": "durability/repair_test.py",
+    "uninitialized": "cluster/identity_test.py",
+    "users-not-in-force": "commands/acl_test.py",
+    "waiting": "cluster/identity_test.py",
+}
+
+
+def conditions(node):
+    """Returns the conditions in RAFT.STATUS as dicts, by name."""
+    return {each["name"]: each for each in map(as_dict, node.status().get("conditions", []))}
+
+
+def gauges(node):
+    """Returns the value of kiwi_condition for each pair of a name and a severity."""
+    samples = scrape(node.metrics_port, "/metrics/runtime")["kiwi_condition"].samples
+    return {(dict(labels)["name"], dict(labels)["severity"]): number for (_, labels), number in samples.items()}
+
+
+def logged(node, name):
+    """Returns "begun" or "ended" for each log line about the condition since the latest start."""
+    log = node.log.read_text().rpartition("starting kiwi-server")[2]
+    return re.findall(rf"a condition has (begun|ended) name={name} ", log)
+
+
+def eventually(check):
+    """Repeats a function until its assertions hold, since other conditions may come and go between two reports."""
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            return check()
+        except AssertionError:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
+
+
+def check_http(node, name):
+    """Checks the reports that need no connection to the client port."""
+    severity, ready = KINDS[name]
+    held = [kind for kind, number in gauges(node).items() if number]
+    assert (name, severity) in held
+    code, text = probe(node, "/health")
+    assert code == (503 if any(each == UNAVAILABLE for _, each in held) else 200)
+    assert re.search(rf"^{name}: ", text, re.M)
+    assert probe(node, "/readyz")[0] == (200 if ready and all(KINDS[each][1] for each, _ in held) else 503)
+    assert logged(node, name)[-1:] == ["begun"]
+
+
+def check_status(node, name):
+    """Checks RAFT.STATUS and kiwi-ctl status, and returns the condition."""
+    status, held = node.status(), conditions(node)
+    assert name in held and held[name]["severity"] == KINDS[name][0]
+    assert 0 <= time.time() - held[name]["since_unix_ms"] / 1000 < 600
+    severities = {each["severity"] for each in held.values()}
+    health = next((each for each in (UNAVAILABLE, DEGRADED) if each in severities), "healthy")
+    assert (status["health"], status["ready"]) == (health, "yes" if all(KINDS[each][1] for each in held) else "no")
+    if "busy" not in held:  # As in Redis, a busy node refuses INFO.
+        with node.client() as client:
+            fields = info(client, "health")
+        assert fields["health"] == health
+        assert any(text.startswith(f"name={name},severity={KINDS[name][0]},since=") for text in fields.values())
+
+    text, as_json = ctl("status", "--timeout", 1, node=node), ctl("status", "--timeout", 1, "--json", node=node)
+    assert re.search(rf"^{KINDS[name][0]}: {name} on node.*\n  remedy: {re.escape(held[name]['remedy'])}$",
+                     text.stdout, re.M), text
+    report = json.loads(as_json.stdout)
+    assert any(each["name"] == name and str(node.id) in each["nodes"] for each in report["conditions"])
+    assert text.returncode == as_json.returncode == {"healthy": 0, "degraded": 3, "down": 1}[report["health"]]
+    if health == UNAVAILABLE and status["role"] == "leader":
+        assert report["health"] == "down"
+    elif len(status["members"]) == 1 and "shards" not in report:
+        assert report["health"] == health
+    else:
+        assert health == "healthy" or report["health"] != "healthy"
+    return held[name]
+
+
+def shown(node, name):
+    """Waits until all reports show the condition, and returns it."""
+    wait_condition(node, name)
+    eventually(lambda: check_http(node, name))
+    return eventually(lambda: check_status(node, name))
+
+
+def ended(node, name):
+    """Waits until the condition has ended. The log must have one line for each beginning and each end."""
+    wait_until(f"{name} has ended on {node}",
+               lambda: logged(node, name)[-1:] == ["ended"] and not gauges(node)[name, KINDS[name][0]], pause=0.05)
+    lines = logged(node, name)
+    assert lines == (["begun", "ended"] * len(lines))[:len(lines)]
+
+
+def advice(condition, pattern):
+    """Returns the words of the remedy that match the pattern."""
+    found = re.search(pattern, condition["remedy"])
+    assert found, condition
+    return found[0].split()
+
+
+def await_healthy(*servers):
+    for node in servers:
+        wait_until(f"{node} has no conditions", lambda: probe(node, "/health") == (200, "ok\n"), pause=0.05)
+        assert probe(node, "/readyz")[0] == 200
+
+
+def lone_node(args=None):
+    return Server({"metrics.port": free_port(), **(args or {})}).start()
+
+
+@contextlib.contextmanager
+def repeating(*actions):
+    """Calls each function again and again in a thread of its own, until the block ends."""
+    done = threading.Event()
+
+    def repeat(action):
+        while not done.is_set():
+            action()
+    threads = [threading.Thread(target=repeat, args=(action,)) for action in actions]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        join_all(threads)
+
+
+# --- the conditions of a single node ---
+
+
+def test_each_kind_of_condition_has_a_test():
+    assert {name for name, _ in gauges(lone_node())} == KINDS.keys() | ELSEWHERE.keys()
+    for name, file in ELSEWHERE.items():
+        assert re.search(name.replace("-", "[-_]"), (paths.ROOT / "tests" / "integration" / file).read_text()), name
+
+
+@pytest.mark.probed
+@pytest.mark.parametrize("name, causes, error, remedy", [
+    ("too-few-replicas", ["CONFIG SET min-replicas-to-write 1"], "NOREPLICAS", "CONFIG SET min-replicas-to-write 0"),
+    ("maxmemory", ["SETRANGE ballast 2000000 x", "CONFIG SET maxmemory 1mb"], "OOM", "DEL ballast"),
+    ("read-only", ["CONFIG SET network.read-only yes"], "READONLY", None),
+    ("paused", ["CLIENT PAUSE 600000 WRITE"], None, None),
+    ("storage-failed", ["FAULT.INJECT fsync-error", "SET key 1"], "MISCONF", "FAULT.CLEAR"),
+], ids=["too-few-replicas", "maxmemory", "read-only", "paused", "storage-failed"])
+def test_a_refusal_of_writes_is_named(name, causes, error, remedy):
+    """Without a `remedy`, the test runs the command that the node advises."""
+    node = lone_node(FAULTS)
+    for cause in causes:
+        node.ask(*cause.split())
+    condition = shown(node, name)
+    if error:
+        assert error_of(node.command("SET", "key", 2)).startswith(error)
+    assert node.command("PING") == "PONG"
+    ok(node.command(*(remedy.split() if remedy else advice(condition, r"(?<=run ).*"))))
+    ended(node, name)
+    await_healthy(node)
+    assert node.command("SET", "key", 3) == "OK"
+
+
+def test_a_busy_script_fails_ping_until_it_is_killed():
+    node = lone_node({"busy-reply-threshold": 50, "storage.apply-work-limit": 1 << 60})
+    with node.client() as client:
+        client.send(encode("EVAL_RO", "while true do end", 0))
+        try:
+            condition = shown(node, "busy")
+            assert error_of(node.command("PING")).startswith("BUSY")
+            assert advice(condition, "SCRIPT KILL")
+        finally:
+            ok(node.command("SCRIPT", "KILL"))
+        assert error_of(client.read())
+    ended(node, "busy")
+
+
+def test_a_node_that_refuses_new_clients_says_so():
+    node = lone_node()
+    with node.client() as operator:
+        ok(operator.command("CONFIG", "SET", "maxclients", 1))
+        eventually(lambda: check_http(node, "maxclients"))
+        ok(operator.command("CONFIG", "SET", "maxclients", 100))
+        ended(node, "maxclients")
+
+
+def test_a_failed_checkpoint_is_reported_until_one_succeeds():
+    node = lone_node()
+    blocker = next(node.folder.glob("state*")) / "checkpoint.new"
+    blocker.mkdir()
+    ok(node.command("SET", "key", 1))
+    assert error_of(node.command("RAFT.CHECKPOINT"))
+    shown(node, "checkpoint-failed")
+    blocker.rmdir()
+    ok(node.command("RAFT.CHECKPOINT"))
+    ended(node, "checkpoint-failed")
+
+
+def test_a_failed_save_is_reported_until_one_succeeds():
+    node = lone_node()
+    blocker = node.folder / "dump.rdb"
+    blocker.mkdir()
+    assert error_of(node.command("SAVE"))
+    command = advice(shown(node, "save-failed"), "BGSAVE")
+    blocker.rmdir()
+    ok(node.command(*command))
+    ended(node, "save-failed")
+
+
+def test_certificates_that_expire_or_cannot_be_loaded_are_warnings(tmp_path):
+    ca = certificates.CA(tmp_path / "certificates")
+    files = ca.issue("node", days=3)
+    node = Server({"metrics.port": free_port(), "tls-port": free_port(), **files.server_args()}, tls=False).start()
+    files.cert.write_text("damaged")
+    for name in ("certificate-expiring", "certificate-not-loaded"):
+        shown(node, name)
+    ca.issue("node")
+    for name in ("certificate-expiring", "certificate-not-loaded"):
+        ended(node, name)
+
+
+@pytest.mark.probed
+def test_a_disk_is_low_before_it_is_full():
+    disk = SmallDisk(256)
+    node = SmallDiskServer(disk, {"metrics.port": free_port()}).start()
+    disk.fill(leave=24 << 20)
+    shown(node, "disk-low")
+    disk.fill(leave=1 << 20)
+    wait_until("writes are refused", lambda: str(node.ask("SET", "key", os.urandom(100_000))).startswith("MISCONF"))
+    shown(node, "disk-full")
+    assert node.command("PING") == "PONG"
+    disk.give_back()
+    for name in ("disk-full", "disk-low"):
+        ended(node, name)
+
+
+@pytest.mark.slow
+def test_a_full_log_is_reported_until_its_limit_is_raised():
+    node = lone_node(FAULTS | {"raft.fsync": "no", "raft.checkpoint-bytes": "64kb", "raft.log-max-bytes": "1mb"})
+    ok(node.command("FAULT.INJECT", "slow-disk", 8000))
+    with repeating(lambda: node.ask("SET", "key", b"v" * 100_000)):
+        option, = advice(shown(node, "log-full"), r"raft\.\S+")
+        ok(node.command("CONFIG", "SET", option, "1gb"))
+        ended(node, "log-full")
+        ok(node.command("FAULT.CLEAR"))
+    node.kill()
+
+
+# --- the conditions of a cluster ---
+
+
+@pytest.fixture
+def cluster(start_cluster):
+    cluster = start_cluster(FAULTS | STEADY, metrics=True)
+    await_healthy(*cluster.servers)
+    return cluster
+
+
+@pytest.fixture
+def systemd(monkeypatch):
+    """The socket to which servers with `supervised systemd` send their state."""
+    name = f"kiwi-test-{os.getpid()}-{time.time_ns()}"
+    monkeypatch.setenv("NOTIFY_SOCKET", "@" + name)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind("\0" + name)
+        receiver.settimeout(PROCESS_SECONDS)
+        yield receiver
+
+
+def await_ready(systemd):
+    """Waits for READY=1, and returns the names of the notifications before it."""
+    return {message.partition(b"=")[0].decode() for message in iter(lambda: systemd.recv(100), b"READY=1")}
+
+
+@pytest.mark.probed
+def test_ping_fails_without_a_quorum_unless_reads_may_be_stale(cluster):
+    node, (first, second) = cluster.leader(), cluster.followers()
+    first.kill()
+    shown(node, "member-down")
+    assert node.command("PING") == "PONG"
+    assert f"node {first.id}: it is down" in refusal(ctl("status", "--wait", "--timeout", 1, node=node))
+    second.kill()
+    shown(node, "no-quorum")
+    with node.client() as client:
+        assert error_of(client.command("PING")).startswith("LOADING no-quorum: ")
+        assert client.pipeline([("CLIENT", "CONSISTENCY", "ANY"), ("PING",)]) == ["OK", "PONG"]
+    assert probe(node, "/livez")[0] == 200
+    for server in (first, second):
+        server.start(wait=False)
+    succeeded(ctl("status", "--wait", node=node))
+    for name in ("no-quorum", "member-down"):
+        ended(node, name)
+
+
+def test_systemd_waits_for_no_quorum_but_readyz_does(start_cluster, systemd):
+    cluster = start_cluster(metrics=True)
+    node, other, _ = cluster.servers
+    for server in cluster.servers:
+        server.kill()
+    node.args |= {"supervised": "systemd", "raft.leader-wait-ms": 600_000}
+    node.start(wait=False)
+    await_ready(systemd)
+    shown(node, "catching-up")
+    other.start(wait=False)
+    ended(node, "catching-up")
+    assert probe(node, "/readyz")[0] == 200
+    node.kill()
+
+
+def test_ping_fails_with_the_stale_reads_of_a_node_that_has_never_caught_up(start_cluster):
+    cluster = start_cluster({"raft.leader-wait-ms": 100})
+    for server in cluster.servers:
+        server.kill()
+    node = cluster.servers[0].start(wait=False)
+    wait_condition(node, "no-quorum")
+    with node.client() as client:
+        for reply in client.pipeline([("CLIENT", "CONSISTENCY", "ANY"), ("GET", "key"), ("PING",)])[1:]:
+            assert error_of(reply).startswith("LOADING")
+
+
+def test_a_node_that_shuts_down_is_not_ready(start_cluster):
+    """The leader waits for a successor, which cannot answer."""
+    cluster = start_cluster(STEADY, metrics=True)
+    leader = cluster.wait_serving()
+    for node in cluster.followers():
+        node.pause()
+    leader.process.terminate()
+    wait_until("the node says so", lambda: "shutting-down: " in probe(leader, "/health")[1])
+    assert probe(leader, "/readyz")[0] != 200
+    leader.expect_exit(0)
+    for node in cluster.alive():
+        node.kill()
+
+
+@pytest.mark.probed
+def test_a_member_that_cannot_apply_the_log_is_shown_behind(cluster):
+    leader, (node, _) = cluster.leader(), cluster.followers()
+    ok(node.command("FAULT.INJECT", "fsync-error"))
+    ok(leader.command("SET", "key", 1))
+    condition = shown(leader, "member-behind")
+    assert condition["message"] == f"node {node.id} reports storage-failed"
+
+    header, *rows = (re.split(r"  +", line) for line in ctl("status", node=leader).stdout.splitlines()[1:5])
+    applied = {int(row[0]): int(row[header.index("applied")]) for row in rows}
+    assert 0 < applied[node.id] <= node.status()["applied_index"] < applied[leader.id]
+    ok(node.command("FAULT.CLEAR"))
+    succeeded(ctl(*advice(condition, "status --wait"), node=leader))
+    assert node.status()["applied_index"] >= applied[leader.id]
+    ended(leader, "member-behind")
+
+
+@pytest.mark.probed
+def test_reads_that_stall_without_a_known_cause_are_reported(start_cluster):
+    """The follower hears its leader and keeps its connections, but its Raft messages get lost."""
+    cluster = start_cluster(FAULTS | STEADY, metrics=True)
+    await_healthy(*cluster.servers)
+    leader, (node, _) = cluster.leader(), cluster.followers()
+    ok(node.command("FAULT.INJECT", "drop", "FROM", node.id, "TO", leader.id))
+    shown(node, "reads-stalled")
+    assert error_of(node.command("PING")).startswith("LOADING reads-stalled: ")
+    Prober.current.await_verdict()
+    ok(node.command("FAULT.CLEAR"))
+    ended(node, "reads-stalled")
+
+
+@pytest.mark.slow
+@pytest.mark.probed
+def test_writes_that_stall_without_a_known_cause_are_reported(cluster):
+    """The followers answer heartbeats, but their disks hang. Only the prober writes."""
+    leader, followers = cluster.leader(), cluster.followers()
+    for node in followers:
+        ok(node.command("FAULT.INJECT", "slow-disk", 20_000))
+    assert "no majority of the members has stored a write" in shown(leader, "writes-stalled")["message"]
+    shown(followers[0], "disk-stalled")
+    Prober.current.await_verdict()
+    for node in followers:
+        ok(node.command("FAULT.CLEAR"))
+    ended(leader, "writes-stalled")
+    ended(followers[0], "disk-stalled")
+
+
+@pytest.mark.slow
+def test_a_member_that_lags_is_degraded(cluster):
+    leader, (node, _) = cluster.leader(), cluster.followers()
+    ok(node.command("FAULT.INJECT", "slow-disk", 5500))
+    with repeating(lambda: ok(leader.command("INCR", "n")) and time.sleep(0.05)):
+        shown(node, "lagging")
+    ok(node.command("FAULT.CLEAR"))
+    ended(node, "lagging")
+
+
+def test_a_cluster_is_degraded_until_it_has_all_its_voters():
+    cluster = Cluster({"raft.replication-factor": 3}, size=0, metrics=True)
+    first, *others = [cluster.new_node(i).start(wait=False) for i in (1, 2, 3)]
+    create([first])
+    command = advice(shown(first, "too-few-voters"), r"(?<=kiwi-ctl )add")
+    for node in others:
+        wait_state(node, "uninitialized")
+        succeeded(ctl(*command, node.id, f"127.0.0.1:{node.raft_port}", node=first))
+    ended(first, "too-few-voters")
+    for node in (first, *others):
+        node.kill()
+
+
+def test_a_setting_is_not_in_force_until_all_voters_have_it(start_cluster):
+    cluster = start_cluster(STEADY, metrics=True)
+    node = cluster.followers()[0]
+    node.stop()
+    node.args["maxmemory-policy"] = "allkeys-lru"
+    node.start()
+    assert "maxmemory-policy" in shown(node, "settings-not-in-force")["message"]
+    ok(cluster.leader().command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"))
+    ended(node, "settings-not-in-force")
+
+
+def test_a_dead_shard_leaves_the_others_ready_and_holds_up_a_rollout(start_shards):
+    shards = start_shards(metrics=True)
+    node, other = shards.servers
+    succeeded(ctl("status", "--wait", node=node))
+    other.kill()
+    shown(node, "shard-down")
+    assert "shard 2" in refusal(ctl("status", "--wait", "--timeout", 1, node=node))
+    other.start(wait=False)
+    succeeded(ctl("status", "--wait", node=node))
+    assert other.command("DBSIZE") == 0
+    ended(node, "shard-down")
+
+
+@pytest.mark.slow
+@pytest.mark.probed(writes=False)
+def test_a_migration_that_hangs_at_the_handover_is_reported(start_shards):
+    source, target = start_shards(args=FAULTS, metrics=True).servers
+    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    ok(source.command(*migrate_command(target, 100, 100)))
+    await_migration(source, "frozen")
+    ok(source.command("FAULT.INJECT", "slow-disk", 60_000))
+    ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    shown(target, "migration-stuck")
+    source.kill()
+    source.start()
+    ended(target, "migration-stuck")
+
+
+# --- states that pass ---
+
+
+def test_no_ping_fails_during_a_handover_or_an_election(start_cluster):
+    cluster = start_cluster({"raft.leader-wait-ms": 30_000})  # An election may take long on a busy machine.
+    old, staying = cluster.wait_serving(), cluster.followers()
+    clients, replies = [node.client() for node in staying], set()
+
+    def ping():
+        replies.update(client.command("PING") for client in clients)
+        time.sleep(0.002)
+    with repeating(ping):
+        for target in (*staying, old):
+            wait_until(f"{target} leads", lambda: cluster.leader().ask("RAFT.TRANSFER_LEADER", target.id) and
+                       cluster.leader() is target)
+        old.kill()
+        ok(cluster.leader(other_than=old).command("SET", "key", 1))
+    assert replies == {"PONG"}
+
+
+SLOW_SCRIPT = "redis.call('INCR', 'n') for i = 1, 3000000 do end"
+
+
+@pytest.mark.slow
+def test_a_saturated_cluster_stays_ready(cluster):
+    """The load lasts longer than any stall that the nodes tolerate."""
+    def work(client):
+        for reply in client.pipeline([("EVAL", SLOW_SCRIPT.replace("3000000", "300000"), 0), ("GET", "n")] * 4):
+            ok(reply)
+    clients = [node.client() for node in cluster.servers for _ in range(12)]
+    with repeating(*(lambda client=client: work(client) for client in clients)):
+        end = time.monotonic() + 15
+        while time.monotonic() < end:
+            for node in cluster.servers:
+                assert (probe(node, "/readyz")[0], node.command("PING")) == (200, "PONG"), conditions(node)
+            time.sleep(0.1)
+
+
+# --- replays ---
+
+
+def fill_log(client, node, seconds=3):
+    """Writes scripts whose replay takes that long. Processor time measures them, since the load may change."""
+    def processor_seconds():
+        fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return int(fields[11]) / os.sysconf("SC_CLK_TCK")
+    end = processor_seconds() + seconds
+    while processor_seconds() < end:
+        ok(client.command("EVAL", SLOW_SCRIPT, 0))
+    return client.command("GET", "n")
+
+
+def check_loading(client):
+    ping, get, fields = *client.pipeline([("PING",), ("GET", "n")]), info(client)
+    for reply in (ping, get):
+        assert error_of(reply).startswith("LOADING Kiwi is loading the dataset in memory")
+    assert (fields["loading"], fields["health"]) == ("1", UNAVAILABLE)
+    assert 0 <= float(fields["loading_loaded_perc"]) < 100 and int(fields["loading_eta_seconds"]) >= 0
+    assert int(fields["loading_loaded_bytes"]) < int(fields["loading_total_bytes"])
+    assert int(fields["loading_start_time"]) <= time.time()
+
+
+def await_loading(node):
+    wait_until(f"{node} replays its log",
+               lambda: node.check_alive() and "loading: this node has replayed" in probe(node, "/health")[1])
+
+
+def test_a_short_replay_is_only_a_pause(node):
+    with node.client() as client:
+        client.pipeline([("INCR", "n")] * 100)
+    node.kill()
+    node.start(wait=False)
+    assert wait_until("the node listens", lambda: node.ask("GET", "n")) == b"100"
+
+
+def test_a_single_node_says_that_it_replays(systemd):
+    node = lone_node()
+    with node.client() as client:
+        ok(client.command("CONFIG", "SET", "requirepass", "revoked"))
+        ok(client.command("AUTH", "revoked"))
+        ok(client.command("RAFT.CHECKPOINT"))
+        ok(client.command("CONFIG", "SET", "requirepass", "old"))
+        ok(client.command("AUTH", "old"))
+        count = fill_log(client, node)
+    node.kill()
+    node.args |= {"requirepass": "new", "supervised": "systemd"}
+    await_loading(node.start(wait=False))
+    with node.client() as client:
+        # The node knows only the users of its checkpoint so far.
+        for password in ("old", "new"):
+            assert error_of(client.command("AUTH", password)).startswith("LOADING")
+        ok(client.command("AUTH", "revoked"))
+        for command in (("CONFIG", "SET", "maxclients", 1), ("SHUTDOWN",)):
+            assert error_of(client.command(*command)).startswith("LOADING")
+        check_loading(client)
+        assert (probe(node, "/livez")[0], probe(node, "/readyz")[0]) == (200, 503)
+
+        assert await_ready(systemd) == {"EXTEND_TIMEOUT_USEC"}
+        with contextlib.suppress(ConnectionError):
+            assert error_of(client.command("GET", "n")).startswith("NOAUTH")
+    with node.client() as client:
+        assert client.pipeline([("AUTH", "new"), ("GET", "n")]) == ["OK", count]
+
+
+def test_a_member_says_that_it_replays(start_cluster, systemd):
+    cluster = start_cluster(STEADY, metrics=True)
+    leader, (node, _) = cluster.wait_serving(), cluster.followers()
+    with node.client() as client:
+        count = fill_log(client, node)
+    node.stop()
+    node.args["supervised"] = "systemd"
+    await_loading(node.start(wait=False))
+    with node.client() as client:
+        check_loading(client)
+
+    def flags(server):
+        replicas = map(as_dict, server.command("SENTINEL", "REPLICAS", "mymaster"))
+        return next(replica["flags"] for replica in replicas if replica["port"] == str(node.port))
+    wait_until("the member is down for Sentinel clients", lambda: flags(leader) == flags(node) == "slave,s_down")
+    assert ctl("status", node=leader).returncode == 3
+    succeeded(ctl("status", "--wait", node=leader))
+    assert node.command("GET", "n") == count
+    assert await_ready(systemd) == {"EXTEND_TIMEOUT_USEC"}
+    wait_until("the member is up for Sentinel clients", lambda: flags(leader) == "slave")
+
+
+@pytest.mark.slow
+def test_systemd_waits_for_the_replay_of_a_member_without_a_quorum(start_cluster, systemd):
+    cluster = start_cluster(STEADY, metrics=True)
+    node = cluster.followers()[0]
+    with node.client() as client:
+        fill_log(client, node)
+    for server in (node, *cluster.servers):
+        server.stop()
+    node.args["supervised"] = "systemd"
+    node.start(wait=False)
+    assert await_ready(systemd) == {"EXTEND_TIMEOUT_USEC"}
+    assert "loading" not in conditions(node)
+    ended(node, "loading")
