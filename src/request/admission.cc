@@ -241,7 +241,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   const bool needs_proof = (sensitive || command.spec->for_recovery) && !IsTrusted(batch.session());
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
-  // A sole voter that is replaying knows only the users of its checkpoint.
+  // A loading node may know only the users of its checkpoint, so it allows no recovery either.
   if (needs_proof && gate_->loading()) return recorder_->Reject(batch, request, gate_->Error());
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());

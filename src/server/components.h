@@ -49,8 +49,8 @@ namespace kiwi::server {
 struct ProcessHooks {
   std::function<void()> request_shutdown;
   std::function<void()> request_restart;
-  // Server::Start calls this once the data is loaded, before it binds the metrics port. May block.
-  std::function<void()> loaded = [] {};
+  // Server::Start calls this just before it binds the metrics port and accepts clients. May block.
+  std::function<Status()> before_clients = [] { return Status(); };
   Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };
 

@@ -22,6 +22,10 @@ using health::Severity;
 constexpr health::Kind kTooFewReplicas = {
     "too-few-replicas", Severity::kUnavailable, health::kUnready,
     "start the missing members, or lower min-replicas-to-write with CONFIG SET"};
+constexpr health::Kind kThreadsStalled = {
+    "threads-stalled", Severity::kUnavailable, health::kUnready,
+    "find the long commands with CLIENT LIST, or raise runtime.storage-threads-max; if it lasts, "
+    "restart the node"};
 
 // The operator has asked for these refusals, so they take no node out of a load balancer.
 constexpr health::Kind kMaxmemory = {
@@ -60,6 +64,7 @@ constexpr health::Kind kSaveFailed = {"save-failed", Severity::kWarning, kNoEffe
                                       "remove the cause, and run BGSAVE"};
 
 constexpr int64_t kCertificateNoticeS = int64_t{14} * 86'400;
+constexpr int64_t kThreadStallMs = 10'000;
 constexpr int64_t kOutOfMemoryNoticeNs = 10'000'000'000;
 
 std::string DescribeOverload(Components& parts) {
@@ -76,7 +81,7 @@ std::string DescribeOverload(Components& parts) {
 std::string DescribeLowDisk(request::Engine& engine) {
   if (!engine.disk().log_on_disk()) return {};
   const uint64_t needed =
-      engine.snapshots().disk_bytes() + engine.node().checkpoints().log_bytes_max();
+      engine.keyspace().memory_bytes() + engine.node().checkpoints().log_bytes_max();
   for (const std::string& path : {engine.disk().path(), engine.disk().log_path()}) {
     const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(path);
     if (!disk.ok() || disk->free_bytes >= std::min(needed, disk->total_bytes / 10)) continue;
@@ -100,11 +105,33 @@ std::string DescribeExpiry(const tls::Store& store, int64_t now_s) {
 
 }  // namespace
 
+Status ServerConditions::Start() {
+  Measure();
+  return thread_.Start("kiwi-measure", /*period_ms=*/1000, [this] { Measure(); });
+}
+
+void ServerConditions::Measure() {
+  // Reading the error counts sums the statistics of all threads, so only a cache does that.
+  if (parts_.path.memory.evictor().enabled()) {
+    for (const request::ErrorStats& error : parts_.stats.ErrorsSinceStart()) {
+      if (error.code == "OOM" && std::exchange(out_of_memory_replies_, error.count) < error.count)
+        eviction_fails_until_ns_ = parts_.clock->MonotonicNs() + kOutOfMemoryNoticeNs;
+    }
+  }
+  std::string low_disk = DescribeLowDisk(*parts_.engine);
+  MutexLock lock(mu_);
+  low_disk_ = std::move(low_disk);
+}
+
 void ServerConditions::Check(health::ConditionList& out) {
   const request::Admission& admission = parts_.path.admission;
   out.Check(kTooFewReplicas, If(admission.refuses_writes(request::Admission::kFewReplicas),
                                 "writes are refused, because fewer other nodes are reachable than "
                                 "min-replicas-to-write demands"));
+  const std::string stalled = DescribeStalledThreads();
+  // The delay covers a process that has just been resumed in the middle of a loop's iteration.
+  out.Check(kThreadsStalled, If(out.found().Find(health::kUnready) == nullptr, stalled),
+            {.after_ms = 500});
   out.Check(kMaxmemory, DescribeMemory());
   out.Check(kPaused, If(parts_.dispatcher.paused(),
                         parts_.dispatcher.pause_mode() == request::PauseMode::kAll
@@ -118,7 +145,10 @@ void ServerConditions::Check(health::ConditionList& out) {
                fmt::format("new clients are refused, because {} are connected", clients_max)));
   out.Check(kOverloaded, DescribeOverload(parts_));
 
-  out.Check(kDiskLow, DescribeLowDisk(*parts_.engine));
+  {
+    MutexLock lock(mu_);
+    out.Check(kDiskLow, low_disk_);
+  }
   const std::string key_fault = parts_.backups.key_watch.fault();
   out.Check(kKeySourceFailed,
             If(!key_fault.empty(), "this node could not start again: " + key_fault));
@@ -137,21 +167,31 @@ void ServerConditions::Check(health::ConditionList& out) {
   shards::CheckShardConditions(parts_.view.sharding, out);
 }
 
-// A cache is always near its limit, so there only refusals count. They occur if its policy finds no
-// key to evict.
-std::string ServerConditions::DescribeMemory() {
+// The probes of HealthCheck take the way of a request only from Raft on. This covers the way there.
+std::string ServerConditions::DescribeStalledThreads() {
+  int64_t loop_ms = 0;
+  parts_.loops.ForEachLoop(
+      [&loop_ms](net::Loop& loop) { loop_ms = std::max(loop_ms, loop.busy_us() / 1000); });
+  const scheduler::WorkerPoolStats workers = parts_.workers.stats();
+  const int64_t workers_ms = workers_.Observe(parts_.clock->MonotonicNs() / 1'000'000,
+                                              parts_.channel.worker_only_depth() != 0,
+                                              workers.tasks_run - workers.reserve_tasks);
+  if (loop_ms > kThreadStallMs)
+    return fmt::format("a network thread has not served its clients for {} s", loop_ms / 1000);
+  return If(workers_ms > kThreadStallMs,
+            fmt::format("requests wait for a worker thread, and none has become free for {} s",
+                        workers_ms / 1000));
+}
+
+// A cache is always near its limit, so with an evicting policy only OOM replies raise the
+// condition. They occur if the policy finds no key to evict.
+std::string ServerConditions::DescribeMemory() const {
   const uint64_t limit = parts_.path.memory.limit_bytes();
   if (limit == 0) return {};
   const uint64_t used = parts_.engine->keyspace().memory_bytes();
-  const bool evicts = parts_.path.memory.evictor().enabled();
-  const int64_t now_ns = parts_.clock->MonotonicNs();
-  for (const request::ErrorStats& error : parts_.stats.ErrorsSinceStart()) {
-    if (error.code == "OOM" && std::exchange(out_of_memory_replies_, error.count) < error.count &&
-        evicts)
-      out_of_memory_ns_ = now_ns;
-  }
-  const bool refuses = out_of_memory_ns_ && now_ns - *out_of_memory_ns_ < kOutOfMemoryNoticeNs;
-  if (used < limit / 10 * 9 || (evicts && !refuses)) return {};
+  const bool evicts = parts_.path.memory.evictor().enabled() &&
+                      parts_.clock->MonotonicNs() >= eviction_fails_until_ns_;
+  if (used < limit / 10 * 9 || evicts) return {};
   return fmt::format(
       "the data take {} of a maxmemory of {}, and no key may be evicted, so writes that do not fit "
       "are refused",

@@ -2,31 +2,42 @@
 // of the log, and Sharding those of shards.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
-#include <optional>
 #include <string>
 
 #include "base/health/conditions.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "base/thread.h"
 
 namespace kiwi::server {
 
 struct Components;
 
-// One thread at a time may call Check.
 class ServerConditions {
  public:
   // `parts` must outlive every call.
   explicit ServerConditions(Components* parts) : parts_(*parts) {}
 
-  // Adds the rows. Never blocks.
-  void Check(health::ConditionList& out);
+  // Starts and stops the thread that takes the measurements which may block, or are costly.
+  Status Start();
+  void Stop() { thread_.Stop(); }
+  // Adds the rows. Never blocks. One thread at a time may call this.
+  void Check(health::ConditionList& out) KIWI_EXCLUDES(mu_);
 
  private:
-  std::string DescribeMemory();
+  void Measure() KIWI_EXCLUDES(mu_);
+  std::string DescribeMemory() const;
+  std::string DescribeStalledThreads();
 
   Components& parts_;
-  uint64_t out_of_memory_replies_ = 0;
-  std::optional<int64_t> out_of_memory_ns_;  // When that number last rose. Monotonic.
+  health::StallTimer workers_;                       // Only Check uses it.
+  uint64_t out_of_memory_replies_ = 0;               // Only Measure uses it.
+  std::atomic<int64_t> eviction_fails_until_ns_{0};  // Monotonic.
+  Mutex mu_;
+  std::string low_disk_ KIWI_GUARDED_BY(mu_);
+  ServiceThread thread_;
 };
 
 }  // namespace kiwi::server

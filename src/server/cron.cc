@@ -27,6 +27,8 @@ void Cron::Attach(net::Loop& loop) {
 }
 
 void Cron::Tick() {
+  // Nothing may act on a half-replayed keyspace, and most components have not started yet.
+  if (parts_.membership.health.replaying_alone()) return;
   parts_.path.reads.SetAccessSecond(parts_.engine->node().running_clock().WallMs() / 1000);
   parts_.monitoring.stall_watch.Tick(parts_.clock->WallMs() / 1000);
   if (const uint64_t limit = parts_.path.memory.limit_bytes(); limit != 0)
@@ -40,8 +42,7 @@ void Cron::Tick() {
   parts_.path.slot_waits.EndOverdue();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
   parts_.membership.Tick();
-  // Server::Start applies the configuration of a sole voter once its replay has ended.
-  if (!parts_.membership.health.replaying_alone()) parts_.cluster_config.Maintain();
+  parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
   parts_.feed.Maintain(now_ms);

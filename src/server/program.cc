@@ -280,7 +280,11 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   Server server(options, std::move(*engine), &config, &clock,
                 {.request_shutdown = [] { kill(getpid(), SIGTERM); },
                  .request_restart = [] { kill(getpid(), SIGUSR1); },
-                 .loaded = [&loading] { loading.Stop(); },
+                 .before_clients =
+                     [&] {
+                       loading.Stop();
+                       return service.AnnounceListening();
+                     },
                  .faults = faults.get()});
   Components& parts = server.parts();
   parts.membership.identity.SetNextStart(
@@ -290,7 +294,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   // Readiness waits for the replay, but not for a quorum, or the first node could never start.
   int received = WaitForEnd(signals, options.tls.get(), [&server] { return server.loaded(); });
   if (received == 0) {
-    if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);
+    service.AnnounceReady();
     for (const std::string& address : parts.acceptor.ports().addresses()) {
       KIWI_LOG(kInfo, "ready to accept connections address={}", address);
     }
@@ -301,9 +305,10 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   // server down.
   if (received != SIGUSR1) {
     parts.engine->applier().watch().CancelRestart();
-    parts.backups.saver.SaveAtSignal(received, server.shutdown_timeout_ms());
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
     service.AnnounceStopping();
+    server.StepDown();
+    parts.backups.saver.SaveAtSignal(received, server.shutdown_timeout_ms() - kClosingMs);
   }
   if (received == SIGUSR1) parts.acceptor.ports().KeepAcrossExec();
   server.Stop();

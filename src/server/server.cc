@@ -33,12 +33,6 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
          !parts.membership.identity.ExpectsRestart();
 }
 
-Status CheckShardOptions(Components& parts) {
-  if (!parts.path.admission.lacks_shard_options()) return {};
-  return {StatusCode::kInvalidArgument,
-          "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
-}
-
 // Called after stepping down as leader. Keeps redirecting clients until they stop sending, for at
 // most a second. This is needed because Redis Cluster clients learn of a new leader only through
 // MOVED, and report an error if the connection closes with a command unanswered.
@@ -126,7 +120,7 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(&first, parts_.options.acceptor.listener,
                                               parts_.options.ports,
                                               [this, since_ns = int64_t{0}]() mutable {
-                                                // The first call comes after the log replay, so the
+                                                // The first call comes once the loops run, so the
                                                 // wait is measured from here.
                                                 if (since_ns == 0)
                                                   since_ns = parts_.clock->MonotonicNs();
@@ -145,8 +139,16 @@ Status Server::StartComponents() {
   raft::Node& node = parts_.engine->node();
   KIWI_RETURN_IF_ERROR(node.Open());
   KIWI_ASSIGN_OR_RETURN(const bool replayed, node.ServeAlone(membership::kLoadingPauseMs));
-  parts_.membership.health.SetReplayingAlone(!replayed);
-  KIWI_RETURN_IF_ERROR(CheckShardOptions(parts_));
+  if (!replayed) {
+    // Tell clients and probes that the node is loading. Everything else still waits for the replay.
+    parts_.membership.health.SetReplayingAlone(true);
+    KIWI_RETURN_IF_ERROR(ServeClients());
+    KIWI_RETURN_IF_ERROR(node.ServeAlone().status());
+  }
+  if (parts_.path.admission.lacks_shard_options()) {
+    return {StatusCode::kInvalidArgument,
+            "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
+  }
   parts_.membership.identity.Start(parts_.hooks.request_restart);
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
@@ -158,23 +160,15 @@ Status Server::StartComponents() {
   parts_.membership.cluster_watch.UpdateGate();
   parts_.membership.SetOptions(parts_.options.member);
   parts_.membership.divergence_watch.Tick();
-  if (replayed) {
-    parts_.cluster_config.ApplyIfAlone();
-    return ServeClients();
-  }
-
-  // The sole voter's replay is long, so tell clients and probes about it meanwhile.
-  KIWI_RETURN_IF_ERROR(ServeClients());
-  KIWI_RETURN_IF_ERROR(node.ServeAlone().status());
-  KIWI_RETURN_IF_ERROR(CheckShardOptions(parts_));
   parts_.cluster_config.ApplyIfAlone();
   parts_.membership.health.SetReplayingAlone(false);
-  return {};
+  return replayed ? ServeClients() : Status();
 }
 
 Status Server::ServeClients() {
+  KIWI_RETURN_IF_ERROR(parts_.conditions.Start());
   KIWI_RETURN_IF_ERROR(parts_.membership.health.Start());
-  parts_.hooks.loaded();
+  KIWI_RETURN_IF_ERROR(parts_.hooks.before_clients());
   // Start the metrics endpoint before any client gets a reply.
   KIWI_RETURN_IF_ERROR(parts_.monitoring.metrics.Start());
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(parts_.autoscaler.options().scaler.network.min));
@@ -185,12 +179,18 @@ bool Server::loaded() const {
   return !parts_.membership.health.pauses_clients() && !parts_.client_gate.loading();
 }
 
-void Server::Stop() {
-  if (std::exchange(stopped_, true)) return;
+void Server::StepDown() {
+  if (stop_deadline_ns_) return;
   parts_.membership.health.NoteShutdown();
   const int64_t clients_ms = std::max<int64_t>(0, shutdown_timeout_ms_ - kClosingMs);
-  const int64_t deadline_ns = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
+  stop_deadline_ns_ = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
+}
+
+void Server::Stop() {
+  if (std::exchange(stopped_, true)) return;
+  StepDown();
+  const int64_t deadline_ns = stop_deadline_ns_.value_or(0);
   AwaitQuiet(parts_, deadline_ns);
   parts_.dispatcher.Drain();
   if (parts_.cluster) parts_.cluster->Interrupt();
@@ -208,6 +208,7 @@ void Server::Stop() {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   parts_.membership.health.Stop();
+  parts_.conditions.Stop();
   if (parts_.cluster) parts_.cluster->Stop();
   // Stopping the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Stop();

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 
 #include "config/config.h"
 #include "server/components.h"
@@ -35,8 +36,10 @@ class Server {
   Status Start();
   // Returns true once the node has replayed as much of its log as it knows to be committed.
   bool loaded() const;
-  // Refuses new requests, lets running ones finish until kClosingMs before the shutdown timeout,
-  // and joins all threads. Idempotent. The destructor calls it.
+  // Begins the shutdown: the node stops being ready, and hands over the leadership. Idempotent.
+  void StepDown();
+  // Calls StepDown. Then refuses new requests, lets running ones finish until kClosingMs before the
+  // shutdown timeout, and joins all threads. Idempotent. The destructor calls it.
   void Stop();
 
   void SetShutdownTimeout(int64_t ms) { shutdown_timeout_ms_ = ms; }
@@ -57,6 +60,7 @@ class Server {
   std::unique_ptr<shards::RefusingBus> no_sharding_;
 
   std::atomic<int64_t> shutdown_timeout_ms_{0};
+  std::optional<int64_t> stop_deadline_ns_;  // For running requests. Set by StepDown.
   bool stopped_ = false;
 };
 

@@ -106,8 +106,7 @@ Status Service::AnnounceStarting() {
   });
 }
 
-Status Service::AnnounceReady() {
-  starting_.Stop();
+Status Service::AnnounceListening() {
   if (HasSocketGroup(config_)) {
     KIWI_ASSIGN_OR_RETURN(const gid_t group, SocketGroup(config_));
     if (chown(config_.GetText("unixsocket").c_str(), static_cast<uid_t>(-1), group) != 0) {
@@ -115,9 +114,13 @@ Status Service::AnnounceReady() {
     }
   }
   WritePidFile();
+  return {};
+}
+
+void Service::AnnounceReady() {
+  starting_.Stop();
   NotifySystemd("READY=1");
   if (parent_pipe_ >= 0) ReleaseParent();
-  return {};
 }
 
 void Service::AnnounceStopping() const { NotifySystemd("STOPPING=1"); }

@@ -50,8 +50,11 @@ class Service {
   static bool IsSupervised(const config::Config& config);
   // Extends systemd's start timeout while the process makes progress, until AnnounceReady.
   Status AnnounceStarting();
-  // Tells systemd or the waiting parent that the server accepts clients.
-  Status AnnounceReady();
+  // Writes the pid file, and gives the unix socket to its group. Call this once the ports are
+  // bound.
+  Status AnnounceListening();
+  // Tells systemd or the waiting parent that the server has loaded its data.
+  void AnnounceReady();
   void AnnounceStopping() const;
 
  private:

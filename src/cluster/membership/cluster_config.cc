@@ -81,8 +81,9 @@ struct NodeSettings {
 struct SettingsAnnouncement {
   std::string at_start;
   std::string now;
+  std::string agreed;  // The sender's record, or empty if it has none.
 
-  static auto Fields(auto& a) { return std::tie(a.at_start, a.now); }
+  static auto Fields(auto& a) { return std::tie(a.at_start, a.now, a.agreed); }
 };
 
 std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
@@ -101,6 +102,7 @@ struct ClusterConfig::SettingsView {
   KeyspaceOptions in_force;
   // The values on which the voters last agreed. Absent in data of version 0.9.
   std::optional<KeyspaceOptions> agreed;
+  std::string recorded;  // This node's own record, encoded. Empty if it has none.
   bool decides = false;  // False on every shard but the first.
   // Has nullopt for a voter that is not connected, or that runs version 0.9.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
@@ -247,9 +249,9 @@ void ClusterConfig::ApplyUsers() {
 void ClusterConfig::Maintain() {
   configured_users_.ReleaseIfReplicated();
   if (exchange_ != nullptr) {
-    exchange_->Announce(
-        Encode(SettingsAnnouncement{commands::EncodeSettings(started_with_),
-                                    commands::EncodeSettings(ReadConfiguredSettings())}));
+    exchange_->Announce(Encode(
+        SettingsAnnouncement{commands::EncodeSettings(started_with_),
+                             commands::EncodeSettings(ReadConfiguredSettings()), recorded_}));
   }
   if (step_ == Step::kCompare && !users_compared_) CompareUsers();
   if (users_compared_) MaintainSettings();
@@ -332,6 +334,12 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
   view.decides = membership.shard == 1;
   std::map<raft::NodeId, std::string> received;
   if (exchange_ != nullptr) received = exchange_->received();
+  // A node that ran version 0.9 when the record was logged lacks it, but a peer may have it.
+  view.recorded = view.agreed ? commands::EncodeSettings(*view.agreed) : "";
+  for (const auto& [id, encoded] : received) {
+    const auto announcement = Decode<SettingsAnnouncement>(encoded);
+    if (!view.agreed && announcement) view.agreed = commands::DecodeSettings(announcement->agreed);
+  }
   for (const raft::NodeId id : membership.voters) {
     view.voters[id] = id == engine_.node().id() ? NodeSettings{started_with_, view.configured}
                                                 : DecodeAnnouncement(received[id]);
@@ -394,6 +402,7 @@ void ClusterConfig::MaintainSettings() {
   const Step step = step_;  // Read first, so that the view is newer than the barrier.
   const std::optional<SettingsView> view = ViewSettings(MayBlock::kNo);
   if (!view) return;
+  recorded_ = view->recorded;
   {
     std::string description = Describe(*view);
     MutexLock lock(mu_);

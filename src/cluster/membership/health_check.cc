@@ -280,12 +280,8 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   const bool failed = node.storage_failed();
   list_.Check(kStorageFailed,
               If(failed, "the Raft log cannot be written: " + status.storage_error));
-  list_.Check(kDiskFull,
-              If(!failed && node.short_of_space(),
-                 node.checkpoints().disk_full()
-                     ? "the disk is almost out of space, so writes that add data are refused"
-                     : "the Raft log is near raft.log-max-bytes and checkpoints fail, so "
-                       "writes that add data are refused"));
+  list_.Check(kDiskFull, If(!failed && node.short_of_space(),
+                            "writes that add data are refused: " + status.storage_error));
   list_.Check(
       kLogFull,
       If(node.checkpoints().log_full(),
@@ -294,7 +290,8 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
       {.after_ms = kStallMs});
 
   std::string busy = If(lua::ScriptWatch::busy(), "a script has exceeded busy-reply-threshold");
-  if (const auto stall = local_.engine->applier().watch().stall(); stall && stall->ms > kStallMs)
+  if (const auto stall = local_.engine->applier().watch().stall();
+      stall && stall->ms > kStallWhileApplyingMs)
     busy = fmt::format("a command has held up all writes for {} ms: {}", stall->ms, stall->command);
   list_.Check(kBusy, std::move(busy));
 
@@ -314,18 +311,21 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
 void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& probes,
                                   int64_t now_ms) {
   raft::Node& node = local_.node();
-  // A node that refuses clients for another reason has nothing to catch up with yet.
-  const bool in_service =
-      local_.gate->state() == identity::State::kServing && !status.stuck && !status.diverged;
+  // A shard's member replays its log while it waits to check in. In any other state, a node has
+  // nothing to catch up with.
+  const identity::State state = local_.gate->state();
+  const bool applies = state <= identity::State::kWaiting && !status.stuck && !status.diverged;
+  const bool in_service = applies && state == identity::State::kServing && !replaying_alone_;
   const bool caught_up = probes.catch_up.caught_up();
 
-  const std::string progress = MeasureLoading(status, caught_up, now_ms);
-  const bool loading = list_.Check(kLoading, If(in_service, progress),
-                                   {.after_ms = replaying_alone_ ? 0 : kLoadingPauseMs});
+  const std::string progress =
+      If(applies || replaying_alone_, MeasureLoading(status, caught_up, now_ms));
+  const bool loading =
+      list_.Check(kLoading, progress, {.after_ms = replaying_alone_ ? 0 : kLoadingPauseMs});
   const bool leaderless = status.leader == raft::kNoNode && !node.ReadAllowed();
   const bool no_quorum = list_.Check(
       kNoQuorum,
-      If(in_service && leaderless && !replaying_alone_,
+      If(in_service && leaderless,
          local_.engine->disk().repairing()
              ? "this node has lost data on its disk, and waits for a majority of intact members to "
                "elect a leader that repairs it"
@@ -338,8 +338,8 @@ void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& 
                                        probes.late_ms / 1000)));
 
   if (!started_ms_) started_ms_ = now_ms;
-  const bool about_to_serve = now_ms - *started_ms_ < kContactPauseMs || !progress.empty();
-  if (caught_up || !in_service || loading || !about_to_serve) ends_pause_ = true;
+  const bool awaits_contact = in_service && !caught_up && now_ms - *started_ms_ < kContactPauseMs;
+  if (loading || (progress.empty() && !awaits_contact)) ends_pause_ = true;
   if (no_quorum || IncomingSnapshot(local_.cluster)) {
     MutexLock lock(mu_);
     // Keep the result of a probe that has completed during this check.
@@ -386,7 +386,6 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
   // A new leader gets the full time to answer, hence the term.
   const int64_t forwarding_ms =
       forwarding_.Observe(now_ms, follows, probes.leader_accepts + status.term);
-  const int64_t loop_ms = loop_.Observe(now_ms, /*waiting=*/true, loop_ticks_.load());
   const int64_t limit_ms =
       status.applied_index < status.commit_index ? kStallWhileApplyingMs : kStallMs;
   reads_stalled_ = reads_ms > (reads_stalled_ ? 0 : limit_ms);
@@ -394,9 +393,7 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
 
   const std::string leader = "the leader, " + Named(status.leader);
   std::string reads;
-  if (loop_ms > kStallWhileApplyingMs) {
-    reads = fmt::format("a network thread has not served its clients for {} s", loop_ms / 1000);
-  } else if (probes.refused || reads_stalled_) {
+  if (probes.refused || reads_stalled_) {
     reads = fmt::format("no read has completed for {} s: ", reads_ms / 1000) +
             (status.applied_index < status.commit_index
                  ? "this node has committed entries left to apply"

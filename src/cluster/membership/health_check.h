@@ -80,8 +80,6 @@ class HealthCheck {
   // While set, the node counts as loading. For a sole voter that is replaying a long log.
   void SetReplayingAlone(bool replaying);
   bool replaying_alone() const { return replaying_alone_; }
-  // Call this several times a second on the first net loop, to show that the loop runs.
-  void NoteLoopTick() { loop_ticks_.fetch_add(1, std::memory_order_relaxed); }
 
   // Checks all conditions now. Never waits for the disk, the keyspace or another node.
   health::Conditions Current() KIWI_EXCLUDES(check_mu_, mu_);
@@ -144,7 +142,6 @@ class HealthCheck {
   std::atomic<bool> shutting_down_{false};
   std::atomic<bool> replaying_alone_{false};
   std::atomic<bool> pauses_clients_{true};
-  std::atomic<uint64_t> loop_ticks_{0};
 
   // Held during a check, which takes the locks of many other components.
   Mutex check_mu_;
@@ -155,7 +152,6 @@ class HealthCheck {
   health::StallTimer reads_ KIWI_GUARDED_BY(check_mu_);
   health::StallTimer writes_ KIWI_GUARDED_BY(check_mu_);
   health::StallTimer forwarding_ KIWI_GUARDED_BY(check_mu_);
-  health::StallTimer loop_ KIWI_GUARDED_BY(check_mu_);
   bool reads_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
   bool writes_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
 

@@ -42,7 +42,6 @@ struct Services {
 
   // Runs the periodic work. Call it several times a second on the first net loop.
   void Tick() {
-    health.NoteLoopTick();
     cluster_watch.Tick();
     isolation_watch.Tick();
     divergence_watch.Tick();

@@ -52,6 +52,7 @@ KINDS = {
     "shard-down": (DEGRADED, READY),
     "shutting-down": (UNAVAILABLE, UNREADY),
     "storage-failed": (UNAVAILABLE, UNREADY),
+    "threads-stalled": (UNAVAILABLE, UNREADY),
     "too-few-replicas": (UNAVAILABLE, UNREADY),
     "too-few-voters": (DEGRADED, READY),
     "writes-stalled": (UNAVAILABLE, UNREADY),
@@ -236,6 +237,16 @@ def test_a_busy_script_fails_ping_until_it_is_killed():
             ok(node.command("SCRIPT", "KILL"))
         assert error_of(client.read())
     ended(node, "busy")
+
+
+@pytest.mark.slow
+def test_a_node_without_a_free_worker_says_so():
+    node = lone_node({"enable-debug-command": "yes", "runtime.storage-threads-min": 1, "runtime.storage-threads-max": 1})
+    with contextlib.ExitStack() as stack:
+        for _ in range(4):
+            stack.enter_context(node.client()).send(encode("DEBUG", "SLEEP", 600))
+        eventually(lambda: check_http(node, "threads-stalled"))
+        node.kill()
 
 
 def test_a_node_that_refuses_new_clients_says_so():
