@@ -101,7 +101,7 @@ GroupStatus AskMembers(const ClusterClientOptions& options, Value status) {
       group.findings.push_back(
           {.name = "not-asked",
            .message = "cannot fetch its conditions: " + std::string(asked.status().message()),
-           .remedy = "run kiwi-ctl where the client addresses of all members can be reached",
+           .remedy = "use a machine that can reach the client addresses of all members",
            .nodes = {id}});
     }
   }

@@ -64,8 +64,9 @@ constexpr health::Kind kDiskFull = {"disk-full", Severity::kUnavailable, kNoEffe
 constexpr health::Kind kLogFull = {"log-full", Severity::kUnavailable, kUnready | kNodeFault,
                                    "raise raft.log-max-bytes with CONFIG SET, and see in the log "
                                    "why checkpoints are slow or fail"};
+// Admission answers PING with BUSY by itself, and stops doing so the moment the script ends.
 constexpr health::Kind kBusy = {
-    "busy", Severity::kUnavailable, kOutOfService,
+    "busy", Severity::kUnavailable, kUnready | kNodeFault,
     "wait for the command, or end a script that has not written with SCRIPT KILL"};
 constexpr health::Kind kLoading = {"loading", Severity::kUnavailable, kUnready | kFailsReads,
                                    "kiwi-ctl status --wait returns once it has finished"};
@@ -479,7 +480,7 @@ void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex a
   MutexLock lock(mu_);
   members_[local_.node().id()] = {
       .ready = conditions.ready(),
-      .fails_reads = read_fault != nullptr,
+      .fails_reads = read_fault != nullptr || conditions.Find(kBusy) != nullptr,
       .problem = problem != nullptr ? std::string(problem->kind->name) : "",
       .applied = applied};
   node_fault_ = node_fault != nullptr ? node_fault->ToString() : "";

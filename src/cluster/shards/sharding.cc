@@ -296,12 +296,6 @@ void AddOwnShardStats(const ShardFigures& figures, const metrics::Rows& unlabell
              {"kiwi_shard_failed_shards",
               "Shards whose leader this node has not heard from for several seconds."},
              std::ranges::count(known.summaries, false, &ShardSummary::ok));
-  rows.Gauges({"kiwi_shard_failed", "Always 1 for each shard that counts as failed on this node."},
-              [&](metrics::Samples& samples) {
-                for (const ShardSummary& summary : known.summaries) {
-                  if (!summary.ok) samples.Add({{"failed", std::to_string(summary.id)}}, 1);
-                }
-              });
   rows.Gauge("directory_version",
              {"kiwi_shard_directory_version", "Version of this node's copy of the directory."},
              state.directory.version);

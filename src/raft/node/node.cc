@@ -290,13 +290,7 @@ void AddDiskStats(const NodeStatus& status, const metrics::Rows& rows) {
   rows.Gauge({"kiwi_raft_checkpoint_running", "1 while a checkpoint is being written."},
              status.checkpoint_running);
   rows.Field("checkpoint_ok", status.checkpoint_ok ? "yes" : "no");
-  rows.Gauge({"kiwi_raft_checkpoint_ok", "0 if the last checkpoint failed."}, status.checkpoint_ok);
   rows.Field("storage_error", status.storage_error);
-  rows.Gauge({"kiwi_raft_storage_ok", "0 while the log cannot be written."},
-             status.storage_error.empty());
-  rows.Gauge(
-      {"kiwi_raft_log_diverged", "1 while the node keeps committed entries that the leader lacks."},
-      status.diverged);
   rows.Gauge({"kiwi_raft_stuck",
               "1 while the node applies no commands because a poison record crashes or hangs it."},
              status.stuck);

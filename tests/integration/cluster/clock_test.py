@@ -80,7 +80,7 @@ def test_a_recovery_keeps_a_correction_that_came_after_the_checkpoint(start_node
     with node.client() as client:
         set_clock(client, -DAY_MS)
         ok(client.command("SET", "anything", 1))
-        ok(client.command("SAVE"))
+        ok(client.command("RAFT.CHECKPOINT"))
         set_clock(client, 0)
         ok(client.command("SET", "lives", "v", "PX", DAY_MS // 2))
     succeeded(ctl("recover", "--from-node", 1, "--yes", node=node))

@@ -22,7 +22,7 @@ def save_everywhere(cluster):
     ok(cluster.wait_serving().command("SET", "key", "precious"))
     for server in cluster.servers:
         assert server.command("GET", "key") == b"precious"
-        ok(server.command("SAVE"))
+        ok(server.command("RAFT.CHECKPOINT"))
 
 
 def back_up(cluster, folder):
@@ -126,7 +126,7 @@ def test_a_damaged_node_demands_the_password_of_its_checkpoint(node):
     ok(node.command("ACL", "SETUSER", "default", ">secret"))
     with node.client() as client:
         ok(client.command("AUTH", "secret"))
-        ok(client.command("SAVE"))
+        ok(client.command("RAFT.CHECKPOINT"))
     node.stop()
     shutil.rmtree(node.folder / "log")
     (node.folder / "log-summary").unlink(missing_ok=True)

@@ -136,7 +136,7 @@ def test_a_plan_that_has_waited_does_not_end_a_later_generation(node):
 def test_a_majority_that_may_have_lost_the_end_of_its_log_continues(start_cluster):
     cluster = start_cluster({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
     ok(cluster.wait_serving().command("SET", "key", 1))
-    ok(cluster.leader().command("SAVE"))
+    ok(cluster.leader().command("RAFT.CHECKPOINT"))
     for server in cluster.servers:
         server.kill()
     for server in cluster.servers:
@@ -171,7 +171,7 @@ def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path
 
 def test_a_single_node_with_a_damaged_log_continues_from_its_checkpoint(node):
     ok(node.command("SET", "saved", 1))
-    ok(node.command("SAVE"))
+    ok(node.command("RAFT.CHECKPOINT"))
     ok(node.command("SET", "later", 1))
     node.kill()
     shutil.rmtree(node.folder / "log")

@@ -62,7 +62,7 @@ def as_in_rdb(state):
 
 
 def copy_by_restart(original, folder):
-    ok(original.command("SAVE"))
+    ok(original.command("RAFT.CHECKPOINT"))
     original.pause()
     subprocess.run(["cp", "-r", original.folder, folder], check=True)
     original.resume()

@@ -241,7 +241,8 @@ def test_a_busy_script_fails_ping_until_it_is_killed():
 
 @pytest.mark.slow
 def test_a_node_without_a_free_worker_says_so():
-    node = lone_node({"enable-debug-command": "yes", "runtime.storage-threads-min": 1, "runtime.storage-threads-max": 1})
+    node = lone_node({"enable-debug-command": "yes",
+                      "runtime.storage-threads-min": 1, "runtime.storage-threads-max": 1})
     with contextlib.ExitStack() as stack:
         for _ in range(4):
             stack.enter_context(node.client()).send(encode("DEBUG", "SLEEP", 600))

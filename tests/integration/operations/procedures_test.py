@@ -6,6 +6,7 @@ import pytest
 
 from testing.ctl import ctl, on_raft_ports, recover, succeeded
 from testing.keys import KEY_FILE, new_key, write_keys
+from testing.resp import ok
 from testing.server import Server
 from testing.wait import wait_until
 
@@ -90,7 +91,7 @@ class Operator:
 
     def damage_log(self, cluster):
         (server,) = cluster.servers
-        assert server.command("SAVE") == "OK"
+        ok(server.command("RAFT.CHECKPOINT"))
         server.kill()
         shutil.rmtree(server.folder / "log")
         server.start(wait=False)

@@ -266,7 +266,7 @@ def lose_log(server):
 def test_plan_names_the_slots_that_a_remaining_checkpoint_lacks(start_shards):
     shards = start_shards()
     two = shards.leader(1)
-    ok(two.command("SAVE"))
+    ok(two.command("RAFT.CHECKPOINT"))
     shards.migrate(0, 1, 0, 99)
     lose_log(two)
     assert "loses  all keys in the slots 0-99\n" in recover(shards.servers)
@@ -278,7 +278,7 @@ def test_plan_names_the_losses_in_slots_that_the_backup_lacks(start_shards, tmp_
     one, two = shards.servers
     succeeded(ctl("backup", tmp_path / "folder", node=one))
     shards.migrate(0, 1, 0, 8000)
-    ok(two.command("SAVE"))
+    ok(two.command("RAFT.CHECKPOINT"))
     lose_log(two)
     plan = try_recover(shards.servers, "--from", tmp_path / "folder" / "shard-2").stdout
     assert "loses  all writes to those keys after entry" in plan
@@ -291,7 +291,7 @@ def test_older_users_of_another_shard_replace_none_that_survived_damage(start_sh
     one, two = shards.servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
     succeeded(ctl("backup", tmp_path / "folder", node=one))
-    ok(one.command("SAVE"))
+    ok(one.command("RAFT.CHECKPOINT"))
     library = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
     assert one.command("FUNCTION", "LOAD", library) == b"l"
     two.stop()
@@ -325,7 +325,7 @@ def test_users_that_only_a_damaged_second_shard_has_prevail(start_shards, tmp_pa
 def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     one, two = start_shards().servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
-    ok(two.command("SAVE"))
+    ok(two.command("RAFT.CHECKPOINT"))
     library = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
     assert one.command("FUNCTION", "LOAD", library) == b"l"
     assert one.command("ACL", "DELUSER", "leaver") == 1
@@ -344,7 +344,7 @@ def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start
     shards = start_shards(shards=1, nodes=3, args=STEADY)
     first = shards.clusters[0].servers
     for server in first:
-        ok(server.command("SAVE"))
+        ok(server.command("RAFT.CHECKPOINT"))
     two = shards.add_shard(shards.new_cluster(1)).servers[0]
     shards.migrate(0, 1, 0, 8000)
     key = shards.key_on(1)

@@ -38,7 +38,8 @@ def check_names_and_labels(node):
 def test_a_node_without_shards_has_no_such_figures():
     node = Shards(metrics=True).new_cluster().start().leader()
     families = scrape(node.metrics_port, "/page/metrics")
-    assert not any(family.samples for name, family in families.items() if re.match("kiwi_(shard|overview)_", name))
+    of_shards = "kiwi_(shard_|overview_(?!condition|faults))"
+    assert not any(family.samples for name, family in families.items() if re.match(of_shards, name))
     assert b"raft_shard" not in node.command("INFO")
 
 

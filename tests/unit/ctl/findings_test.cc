@@ -37,8 +37,8 @@ Value StatusOf(std::vector<std::string> fields) {
 Value NodeWith(const std::string& id, const std::string& severity) {
   std::vector<Value> conditions;
   if (!severity.empty())
-    conditions.push_back(
-        MapOf({"name", "x", "severity", severity, "message", "it hurts", "remedy", "rest"}));
+    conditions.push_back(MapOf(
+        {"name", "x-" + severity, "severity", severity, "message", "it hurts", "remedy", "rest"}));
   return With(StatusOf({"node_id", id}), "conditions", std::move(conditions));
 }
 
@@ -63,7 +63,7 @@ TEST(Findings, OnlyUnavailableLeaderMeansDown) {
 
 TEST(Findings, PrintsSharedConditionOnce) {
   EXPECT_EQ(JudgePair(NodeWith("1", "degraded"), NodeWith("2", "degraded")).Text(0),
-            "degraded: x on nodes 1, 2: it hurts\n  remedy: rest\n");
+            "degraded: x-degraded on nodes 1, 2: it hurts\n  remedy: rest\n");
 }
 
 TEST(Findings, WaitsOnlyForMembersThatDoNotServe) {
