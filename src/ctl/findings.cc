@@ -57,12 +57,14 @@ std::string DescribeAge(int64_t seconds) {
 // reply to RAFT.STATUS. If that is null, the leader's `entry` for the member must do.
 std::string ProblemOf(const Value& entry, const Value* own) {
   if (!IsReachable(entry)) return "it is down, or cut off from the leader";
-  if (own == nullptr)
-    return health::If(entry["ready"].text != "yes",
+  if (own == nullptr) {
+    return health::If(entry["ready"].text != "yes" || HasFallenSilent(entry),
                       "it does not answer, and is not known to be ready");
+  }
   const std::vector<Finding> conditions = ConditionsOf(*own);
   if (!conditions.empty() && conditions.front().severity == Severity::kUnavailable)
     return conditions.front().message;
+  if ((*own)["restartable"].text == "no") return "it would fail to start again; see its conditions";
   return health::If((*own)["ready"].text == "no", "it does not count toward the quorum yet");
 }
 
@@ -71,6 +73,11 @@ std::string ProblemOf(const Value& entry, const Value* own) {
 bool IsReachable(const Value& member) {
   constexpr int64_t kSilenceMsMax = 5000;
   return member["connected"].text == "yes" && member["last_contact_ms"].number() < kSilenceMsMax;
+}
+
+bool HasFallenSilent(const Value& member) {
+  constexpr int64_t kSilenceMsMax = 2000;  // A running member sends something twice a second.
+  return member["last_contact_ms"].number() >= kSilenceMsMax;
 }
 
 std::vector<Finding> ConditionsOf(const Value& status) {

@@ -69,5 +69,7 @@ class Findings {
 
 // Returns true if the node that lists `member` in its reply to RAFT.STATUS is connected to it.
 bool IsReachable(const client::Value& member);
+// Returns true if the member has missed several of its messages, though it may still be reachable.
+bool HasFallenSilent(const client::Value& member);
 
 }  // namespace kiwi::ctl

@@ -82,8 +82,24 @@ struct GroupStatus {
   }
 };
 
+// Reports a member that has not answered kiwi-ctl. If its peers know of no problem, only its client
+// address is out of reach from here.
+Finding NotAsked(const Value& member, const Status& failure) {
+  Finding finding{.name = "not-asked",
+                  .message = "cannot fetch its conditions: " + std::string(failure.message()),
+                  .remedy = "use a machine that can reach the client addresses of all members",
+                  .nodes = {member["id"].text}};
+  const std::string& known = member["conditions"].text;
+  if (known.empty() && !HasFallenSilent(member)) return finding;
+  finding.severity = health::Severity::kDegraded;
+  finding.message += HasFallenSilent(member) ? "; its peers do not hear from it either"
+                                             : "; it reports to its peers: " + known;
+  finding.remedy = "see the node's /health, or its log";
+  return finding;
+}
+
 // Asks the other members that `status` lists, because each node knows only its own conditions.
-GroupStatus AskMembers(const ClusterClientOptions& options, Value status) {
+GroupStatus AskMembers(const ClusterClientOptions& options, Value status, Clock* clock) {
   GroupStatus group{.status = std::move(status)};
   std::map<std::string, std::future<Result<MemberConnection>>> answers;
   for (const Value& member : group.status["members"].items) {
@@ -94,16 +110,25 @@ GroupStatus AskMembers(const ClusterClientOptions& options, Value status) {
     answers[member["id"].text] =
         std::async(std::launch::async, ConnectToMember, other, options.connect, kMemberTimeoutMs);
   }
+  std::map<std::string, Status> failures;
   for (auto& [id, answer] : answers) {
     if (Result<MemberConnection> asked = answer.get(); asked.ok()) {
       group.members[id] = std::move(asked->proof);
     } else {
-      group.findings.push_back(
-          {.name = "not-asked",
-           .message = "cannot fetch its conditions: " + std::string(asked.status().message()),
-           .remedy = "use a machine that can reach the client addresses of all members",
-           .nodes = {id}});
+      failures[id] = asked.status();
     }
+  }
+  if (failures.empty()) return group;
+
+  // Fall back on what the peers hear from those members. An attempt may have taken seconds, so ask
+  // again first.
+  if (Result<Value> again = ClusterClient(options, clock).Status(/*any=*/true);
+      again.ok() && (*again)["node_id"].text == group.status["node_id"].text) {
+    group.status = std::move(*again);
+  }
+  for (const Value& member : group.status["members"].items) {
+    if (const auto failure = failures.find(member["id"].text); failure != failures.end())
+      group.findings.push_back(NotAsked(member, failure->second));
   }
   return group;
 }
@@ -262,7 +287,7 @@ Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::str
     return {.group = {.findings = {Outage("wrong-cluster", "another cluster answers at its address",
                                           "stop that node, and start the shard's own members")}}};
   }
-  Report report{.group = AskMembers(shard, *raft)};
+  Report report{.group = AskMembers(shard, *raft, clock)};
   CheckLeaderKnown(&report.group);
   if ((*raft)["role"].text != "leader") return report;
   const Result<Value> migrations =
@@ -426,7 +451,7 @@ Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock
     return Survey{overview.Text(), overview.ToJson(), overview.Judge()};
   }
 
-  GroupStatus group = AskMembers(options, std::move(*status));
+  GroupStatus group = AskMembers(options, std::move(*status), clock);
   AskNamedNode(options, &group);
   CheckLeaderKnown(&group);
   if (!local && group.status["sharded"].text == "yes" && WriteFault(group.status).empty()) {

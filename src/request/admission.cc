@@ -241,8 +241,9 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   const bool needs_proof = (sensitive || command.spec->for_recovery) && !IsTrusted(batch.session());
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
-  // A loading node may know only the users of its checkpoint, so it allows no recovery either.
-  if (needs_proof && gate_->loading()) return recorder_->Reject(batch, request, gate_->Error());
+  // A sole voter knows only the users of its checkpoint until its replay has ended.
+  if (needs_proof && gate_->loading() && node_->membership().voters.size() == 1)
+    return recorder_->Reject(batch, request, gate_->Error());
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
     if (!batch.pass.reads_refused)

@@ -175,7 +175,8 @@ class Redirect {
 //
 // - Commands that reveal no data always run.
 // - Until the node has caught up after its start and its shard has checked in, the only other
-//   commands that run are those needed for recovery. While the node is loading, not even those do.
+//   commands that run are those needed for recovery. A sole voter that is loading refuses even
+//   those.
 // - After that, reads and writes run. A write is logged with a raft::Guard, so it is skipped if its
 //   user has changed. A linearizable read confirms the login first. A read that accepts stale data
 //   shows only data from a log position at which the login was valid.

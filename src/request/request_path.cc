@@ -147,7 +147,9 @@ void RequestPath::AddStats(const net::LoopPool& loops, metrics::Report& out) {
   const int64_t now_ns = server.clock->MonotonicNs();
   if (const metrics::Rows rows(out, metrics::kInfoClients); rows)
     AddWaitingClientStats(*this, now_ns / 1'000'000, rows);
-  if (const metrics::Rows rows(out, metrics::kInfoKeyspace); rows) AddDatabaseStats(*this, rows);
+  // A replay holds the stripes nearly all the time, and clients poll INFO to see it end.
+  if (const metrics::Rows rows(out, metrics::kInfoKeyspace); rows && !gate.loading())
+    AddDatabaseStats(*this, rows);
   if (const metrics::Rows rows(out, metrics::kInfoRuntime | metrics::kPageRuntime); rows) {
     AddBackpressureStats(backpressure, loops, now_ns, rows);
     AddBreakerStats(breaker.Status(now_ns), rows);

@@ -44,11 +44,11 @@ constexpr health::Kind kOverloaded = {
 constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
                                    "enlarge the disk, or remove other files"};
 constexpr health::Kind kKeySourceFailed = {
-    "key-source-failed", Severity::kDegraded, kNoEffect,
+    "key-source-failed", Severity::kDegraded, health::kFailsRestart,
     "restore the key file or command before any restart, because the node may hold the only copy "
     "of its master key"};
 constexpr health::Kind kCertificateNotLoaded = {
-    "certificate-not-loaded", Severity::kWarning, kNoEffect,
+    "certificate-not-loaded", Severity::kWarning, health::kFailsRestart,
     "repair the files that the log names, before any restart"};
 constexpr health::Kind kCertificateExpiring = {
     "certificate-expiring", Severity::kWarning, kNoEffect,
@@ -133,10 +133,12 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kThreadsStalled, If(out.found().Find(health::kUnready) == nullptr, stalled),
             {.after_ms = 500});
   out.Check(kMaxmemory, DescribeMemory());
-  out.Check(kPaused, If(parts_.dispatcher.paused(),
-                        parts_.dispatcher.pause_mode() == request::PauseMode::kAll
-                            ? "CLIENT PAUSE holds all commands"
-                            : "CLIENT PAUSE holds writes"));
+  const bool pauses_all = parts_.dispatcher.pause_mode() == request::PauseMode::kAll;
+  out.Check(
+      kPaused,
+      If(parts_.dispatcher.paused(),
+         pauses_all ? "CLIENT PAUSE holds all commands" : "CLIENT PAUSE holds writes"),
+      {.remedy = pauses_all ? "wait for the timeout, because even CLIENT UNPAUSE is held" : ""});
   out.Check(kReadOnly, If(admission.refuses_writes(request::Admission::kReadOnly),
                           "network.read-only refuses writes"));
   const size_t clients_max = parts_.acceptor.max_clients();

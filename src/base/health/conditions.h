@@ -34,6 +34,7 @@ enum Effect : uint8_t {
   // The cause lies in this node, not in its cluster. While the node leads, its followers cannot
   // write either, and the balancer scores it 0.
   kNodeFault = 1 << 2,
+  kFailsRestart = 1 << 3,  // The node would not start again, so `kiwi-ctl status --wait` waits.
 };
 
 // A kind of condition. Instances must have static storage duration.

@@ -49,7 +49,8 @@ Entries EntriesOf(const MemberReport& member) {
           {"last_contact_ms", member.last_contact_ms},
           {"connected", YesOrNo(member.connected)},
           {"applied", health ? static_cast<int64_t>(health->applied) : -1},
-          {"ready", health ? YesOrNo(health->ready) : ""}};
+          {"ready", health ? YesOrNo(health->ready) : ""},
+          {"conditions", health ? health->conditions : ""}};
 }
 
 Entries EntriesOf(const health::Condition& condition) {
@@ -128,6 +129,7 @@ void RaftStatus(Context& ctx) {
                      {"part", report.part},
                      {"health", std::string(conditions.summary())},
                      {"ready", YesOrNo(conditions.ready())},
+                     {"restartable", YesOrNo(conditions.Find(health::kFailsRestart) == nullptr)},
                      // Version 0.9 of kiwi-ctl, which may run an upgrade, knows only these two.
                      {"write_fault", FirstText(conditions, health::Severity::kUnavailable)},
                      {"warnings", FirstText(conditions, health::Severity::kWarning)},

@@ -173,8 +173,7 @@ void HealthCheck::Tick() {
   }
   Current();
   const MemberHealth own = HealthOf(local_.node().id()).value_or(MemberHealth());
-  if (now_ms < next_question_ms_ && own.ready == sent_.ready && own.problem == sent_.problem)
-    return;
+  if (now_ms < next_question_ms_ && own.conditions == sent_.conditions) return;
   next_question_ms_ = now_ms + interval_ms;
   sent_ = own;
   AskMembers(now_ms, own);
@@ -281,8 +280,10 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   const bool failed = node.storage_failed();
   list_.Check(kStorageFailed,
               If(failed, "the Raft log cannot be written: " + status.storage_error));
-  list_.Check(kDiskFull, If(!failed && node.short_of_space(),
-                            "writes that add data are refused: " + status.storage_error));
+  list_.Check(kDiskFull,
+              If(!failed && node.short_of_space(),
+                 "writes that add data are refused: " + status.storage_error),
+              {.remedy = node.checkpoints().disk_full() ? kDiskFull.remedy : kLogFull.remedy});
   list_.Check(
       kLogFull,
       If(node.checkpoints().log_full(),
@@ -387,8 +388,9 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
   // A new leader gets the full time to answer, hence the term.
   const int64_t forwarding_ms =
       forwarding_.Observe(now_ms, follows, probes.leader_accepts + status.term);
-  const int64_t limit_ms =
-      status.applied_index < status.commit_index ? kStallWhileApplyingMs : kStallMs;
+  const bool applies =
+      status.applied_index < status.commit_index && list_.found().Find(kDiskStalled) == nullptr;
+  const int64_t limit_ms = applies ? kStallWhileApplyingMs : kStallMs;
   reads_stalled_ = reads_ms > (reads_stalled_ ? 0 : limit_ms);
   writes_stalled_ = writes_ms > (writes_stalled_ ? 0 : limit_ms);
 
@@ -477,12 +479,17 @@ void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex a
   const health::Condition* const node_fault = conditions.Find(kNodeFault);
   const bool stops_writes =
       node_fault != nullptr && node_fault->kind->severity == Severity::kUnavailable;
+  std::vector<std::string_view> names;
+  for (const health::Condition& condition : conditions.active) {
+    if (condition.kind->severity != Severity::kWarning) names.push_back(condition.kind->name);
+  }
   MutexLock lock(mu_);
   members_[local_.node().id()] = {
       .ready = conditions.ready(),
       .fails_reads = read_fault != nullptr || conditions.Find(kBusy) != nullptr,
       .problem = problem != nullptr ? std::string(problem->kind->name) : "",
-      .applied = applied};
+      .applied = applied,
+      .conditions = fmt::format("{}", fmt::join(names, " "))};
   node_fault_ = node_fault != nullptr ? node_fault->ToString() : "";
   const health::Condition* const write_fault =
       stops_writes ? node_fault : conditions.Find(kWritesStalled);

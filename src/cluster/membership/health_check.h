@@ -40,8 +40,11 @@ struct MemberHealth {
   bool fails_reads = false;
   std::string problem;  // The name of the condition that makes it unavailable or late, or empty.
   raft::LogIndex applied = 0;
+  std::string conditions;  // The names of all that are worse than a warning, separated by spaces.
 
-  static auto Fields(auto& h) { return std::tie(h.ready, h.fails_reads, h.problem, h.applied); }
+  static auto Fields(auto& h) {
+    return std::tie(h.ready, h.fails_reads, h.problem, h.applied, h.conditions);
+  }
 };
 
 // Tells from the latency of reads when a node has caught up. The first read that completes after a

@@ -289,6 +289,7 @@ def test_certificates_that_expire_or_cannot_be_loaded_are_warnings(tmp_path):
     files.cert.write_text("damaged")
     for name in ("certificate-expiring", "certificate-not-loaded"):
         shown(node, name)
+    assert "would fail to start again" in refusal(ctl("status", "--wait", "--timeout", 1, node=node))
     ca.issue("node")
     for name in ("certificate-expiring", "certificate-not-loaded"):
         ended(node, name)
@@ -581,6 +582,18 @@ def check_loading(client):
 def await_loading(node):
     wait_until(f"{node} replays its log",
                lambda: node.check_alive() and "loading: this node has replayed" in probe(node, "/health")[1])
+
+
+def test_status_names_a_member_that_it_cannot_ask(cluster):
+    leader, (full, frozen) = cluster.wait_serving(), cluster.followers()
+    with full.client() as operator:
+        ok(operator.command("CONFIG", "SET", "maxclients", 1))
+        done = wait_until("status is degraded", lambda: (each := ctl("status", node=leader)).returncode == 3 and each)
+        assert "it reports to its peers: maxclients" in done.stdout
+        ok(operator.command("CONFIG", "SET", "maxclients", 100))
+    frozen.pause()
+    assert f"node {frozen.id}: it " in refusal(ctl("status", "--wait", "--timeout", 1, node=leader))
+    frozen.resume()
 
 
 def test_a_short_replay_is_only_a_pause(node):
