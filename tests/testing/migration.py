@@ -114,7 +114,7 @@ def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, c
             code = running.wait()
             if code == 0 or "clients can move" in running.said():
                 expect_all_writes(node, counters)
-            if "--unpause undoes" in running.said():  # The signal came too late to prevent the cutover.
+            if "--unpause URL undoes" in running.said():  # The signal came too late to prevent the cutover.
                 succeeded(ctl("import", "--unpause", "--yes", url))
                 forget_migration(journals)
         for counter in counters:
