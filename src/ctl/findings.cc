@@ -154,11 +154,14 @@ const char* Findings::verdict() const {
 std::string Findings::Unsettled(std::map<std::string, int64_t>* commits) const {
   if (!outage_.empty()) return outage_;
   for (const Progress& member : members_) {
+    if (!member.problem.empty())
+      return PlaceOf(member.shard, {member.node}) + ": " + member.problem;
+  }
+  for (const Progress& member : members_) {
     // Under load no member is ever at the latest commit, so the goal stays where it first was.
     int64_t& goal = commits->try_emplace(member.shard, member.commit).first->second;
     goal = std::min(goal, member.commit);
     const std::string node = PlaceOf(member.shard, {member.node});
-    if (!member.problem.empty()) return node + ": " + member.problem;
     if (member.applied < goal)
       return fmt::format("{}: it has {} entries left to apply", node, goal - member.applied);
   }

@@ -83,11 +83,13 @@ def test_the_figures_follow_a_migration_and_a_failure(start_shards):
             f"1 leader {raft_address(first)}", f"2 leader {raft_address(second)}"}
         wait_until("the scores arrive", lambda: set(overview(node, "health_score", "shard")) == {"1", "2"})
         wait_until("shard 1 answers", lambda: figure(node, "directory_silence_seconds") < 2)
-    assert figure(second, "keys") == 20 and figure(second, "health_score") > 0
+    assert figure(second, "keys") == 20
+    # A new shard scores 0 until its first report, and keeps that score for a few seconds.
+    wait_until("the score recovers", lambda: figure(second, "health_score") > 0)
 
     first.kill()
     wait_until("shard 1 counts as failed", lambda: figure(second, "failed_shards") == 1)
-    assert figure(second, "failed", failed="1") == 1
+    wait_until("a condition names it", lambda: "shard 1 " in second.conditions().get("shard-down", ""))
     wait_until("its silence shows", lambda: figure(second, "directory_silence_seconds") > 3)
     assert set(overview(second, "slots", "shard", "state")) == {"1 failed", "2 ok"}
     check_names_and_labels(second)
