@@ -55,7 +55,7 @@ class Findings {
     std::string shard;
     std::string node;
     int64_t applied = 0;
-    int64_t commit = 0;  // Of the leader.
+    int64_t commit = 0;  // The leader's commit index.
     std::string problem;
   };
 

@@ -63,8 +63,8 @@ const char* LinkCell(const Value& member) {
 
 // The replies to RAFT.STATUS of one Raft group.
 struct GroupStatus {
-  Value status;  // Of the leader, or of another member if there is none. Empty if no node answers.
-  std::map<std::string, Value> members;  // Of the other nodes, by node id.
+  Value status;  // The leader's reply, or else another member's. Empty if no node answers.
+  std::map<std::string, Value> members;  // The other nodes' replies, by node id.
   std::vector<Finding> findings;         // The problems that only kiwi-ctl can see.
 
   void AddTo(const std::string& shard, Findings* all) const {
