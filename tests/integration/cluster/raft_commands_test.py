@@ -30,7 +30,8 @@ def test_status_shows_the_members_as_they_were_added(cluster):
                       "last_contact_ms": -1, "connected": "no", "applied": -1, "ready": ""} == learner
     fields = dict(field.split("=") for field in text["member4"].split(","))
     assert list(fields) == list(learner) == ["address", "client_address", "role", "state", "match", "lag_entries",
-                                             "lag_ms", "last_contact_ms", "connected", "applied", "ready"]
+                                             "lag_ms", "last_contact_ms", "connected", "applied", "ready",
+                                             "conditions"]
     assert all(fields[name] == str(learner[name]) for name in ("address", "role", "match", "connected"))
 
     change(leader, "REMOVE", 4)
