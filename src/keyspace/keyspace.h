@@ -25,6 +25,7 @@
 #include "base/random.h"
 #include "base/status.h"
 #include "base/thread.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/object.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
@@ -87,6 +88,8 @@ struct AccessContext {
   bool notes_access = true;                  // whether a lookup updates the key's LRU/LFU state
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
+  // The level of the entry being applied. A read runs on one node only, so it uses the newest.
+  uint64_t feature_level = kNewestFeatureLevel;
 
   // These convert between Unix time and replicated-clock time, which is used for stored expiry
   // times. The results saturate instead of overflowing, and FromUnixMs never returns a negative

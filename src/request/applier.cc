@@ -110,9 +110,9 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
     progress_ = {.index = entry.index,
                  .position = {.access = {.now_ms = clock_.now_ms,
                                          .unix_offset_ms = clock_.unix_offset_ms,
-                                         .log_index = entry.index},
-                              .seed = envelope.seed,
-                              .feature_level = envelope.feature_level}};
+                                         .log_index = entry.index,
+                                         .feature_level = envelope.feature_level},
+                              .seed = envelope.seed}};
     RefreshBans();
     if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
       WritePlantedKey();
@@ -381,7 +381,8 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
 // commands.
 const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   const Command* const command = CommandTable::Get().Find(record.args);
-  const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
+  const std::string why =
+      ValidateWrite(command, record.args, progress_.position.access.feature_level);
   if (why.empty()) return command;
   KIWI_LOG(kWarn, "command in the log has no effect index={} error=\"{}\"", progress_.index, why);
   return nullptr;

@@ -113,7 +113,6 @@ class Applier final : public raft::StateMachine {
     // The zero-based number of the next command or transaction within the entry, used to derive its
     // random seed. Skipped records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
-    uint64_t feature_level = raft::kBaseFeatureLevel;
   };
 
   // The progress within the current entry, so that Apply can resume after it had to stop.

@@ -1,7 +1,6 @@
 // Feature levels keep a new command out of the log until every member can apply it. When you add a
-// command or change its result, give it the next level in its spec, and raise SupportedFeatureLevel
-// to match. The cluster's level (raft::Membership::FeatureLevel) rises once all members run a build
-// that supports the new level.
+// command, add a level to keyspace/feature_level.h and name it in the command's spec. The cluster's
+// level (raft::Membership::FeatureLevel) rises once all members run a build that supports it.
 #pragma once
 
 #include <cstdint>

@@ -65,6 +65,7 @@ class ChunkApplier {
     if (const keyspace::Records::Text text = records.Find(kImportOffsetRecord))
       access_.unix_offset_ms = kiwi::Decode<int64_t>(*text).value_or(0);
     access_.log_index = now.log_index;
+    access_.feature_level = now.feature_level;
     access_.access_s = static_cast<uint32_t>(now.now_ms / 1000);
   }
 

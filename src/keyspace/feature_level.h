@@ -1,0 +1,14 @@
+// The feature levels (commands/core/feature_level.h) at which the result of a write, or the way in
+// which its data is stored, has changed. Code that depends on one compares it with
+// AccessContext::feature_level, so that an entry has the same result in every later build.
+#pragma once
+
+#include <cstdint>
+
+namespace kiwi::keyspace {
+
+// Costs that version 0.9 overlooked are charged (docs/decisions/091-checked-bounds.md).
+inline constexpr uint64_t kCheckedBoundsLevel = 2;
+inline constexpr uint64_t kNewestFeatureLevel = kCheckedBoundsLevel;
+
+}  // namespace kiwi::keyspace
