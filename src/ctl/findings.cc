@@ -71,8 +71,7 @@ std::string ProblemOf(const Value& entry, const Value* own) {
 }  // namespace
 
 bool IsReachable(const Value& member) {
-  constexpr int64_t kSilenceMsMax = 5000;
-  return member["connected"].text == "yes" && member["last_contact_ms"].number() < kSilenceMsMax;
+  return member["connected"].text == "yes" && member["last_contact_ms"].number() < health::kLateMs;
 }
 
 bool HasFallenSilent(const Value& member) {

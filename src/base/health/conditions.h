@@ -18,6 +18,9 @@
 
 namespace kiwi::health {
 
+// A member that is silent or lags this long counts as missing, for its peers and for kiwi-ctl.
+inline constexpr int64_t kLateMs = 5000;
+
 enum class Severity : uint8_t {
   kWarning,      // The node does not do what its operator has written.
   kDegraded,     // The node serves, but one more fault would hurt, or a configured limit applies.

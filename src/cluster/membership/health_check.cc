@@ -32,7 +32,6 @@ constexpr int64_t kStallMs = 3000;
 // One entry can hold a script from every client, so on a saturated node requests complete in
 // bursts.
 constexpr int64_t kStallWhileApplyingMs = 10'000;
-constexpr int64_t kLateMs = 5000;  // A member that is silent or lags this long counts as missing.
 constexpr int64_t kShortRoundMs = 250;
 // After a start, clients wait this long for the first contact with a leader.
 constexpr int64_t kContactPauseMs = 300;
@@ -335,7 +334,7 @@ void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& 
       {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms});
   list_.Check(kCatchingUp, If(in_service && !caught_up && !loading && !no_quorum,
                               "no leader has confirmed yet that this node's data are current"));
-  list_.Check(kLagging, If(caught_up && probes.late_ms >= kLateMs,
+  list_.Check(kLagging, If(caught_up && probes.late_ms >= health::kLateMs,
                            fmt::format("this node applies entries {} s after their commit",
                                        probes.late_ms / 1000)));
 
@@ -441,7 +440,7 @@ void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
     if (!member || other.id == status.id) continue;
     const auto link = std::ranges::find(links, other.id, &raft::PeerLinkStats::id);
     const auto progress = std::ranges::find(status.peers, other.id, &raft::Core::PeerProgress::id);
-    if (link == links.end() || !link->connected || link->SilentMs() >= kLateMs) {
+    if (link == links.end() || !link->connected || link->SilentMs() >= health::kLateMs) {
       down.push_back(Named(other.id) + " is down, or cut off from this node");
     } else if (const auto health = HealthOf(other.id); health && !health->problem.empty()) {
       behind.push_back(Named(other.id) + " reports " + health->problem);
@@ -450,7 +449,7 @@ void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
     } else if (progress->state == "snapshot") {
       behind.push_back(Named(other.id) + " is catching up from a snapshot");
     } else if (const int64_t lag_ms = cluster->LagOf(*progress, status.last_index).ms;
-               lag_ms >= kLateMs) {
+               lag_ms >= health::kLateMs) {
       behind.push_back(fmt::format("{} lags by {} s", Named(other.id), lag_ms / 1000));
     }
   }
