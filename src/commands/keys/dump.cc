@@ -56,9 +56,7 @@ void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(
         owner.active_ms = consumer->active_ms;
         for (const keyspace::StreamId id : ids) {
           const keyspace::PendingEntry& original = *from.pending().Find(id);
-          keyspace::PendingEntry& entry = copy.Assign(id, owner);
-          entry.delivered_ms = original.delivered_ms;
-          entry.deliveries = original.deliveries;
+          copy.Assign(id, owner, original.delivered_ms).deliveries = original.deliveries;
         }
       }
       for (const keyspace::StreamId id : released)

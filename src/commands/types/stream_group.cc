@@ -306,9 +306,8 @@ void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group
   consumer.active_ms = ctx.now_ms();
   const bool forced = group.pending().Find(id) == nullptr;
   Spend(ctx.budget, CostOfPending(ctx.args[3], forced));
-  PendingEntry& entry = group.Assign(id, consumer);
+  PendingEntry& entry = group.Assign(id, consumer, claim.delivered_ms);
   if (forced) entry.deliveries = 1;
-  entry.delivered_ms = claim.delivered_ms;
   if (claim.deliveries >= 0) {
     entry.deliveries = static_cast<uint64_t>(claim.deliveries);
   } else if (!claim.only_ids) {

@@ -2,14 +2,14 @@
 // works.
 //
 // XREADGROUP CLAIM first takes over entries that are idle or were released by XNACK, and then reads
-// new entries. It finds the idle ones by scanning the group's pending entries. An index by delivery
-// time would make that cheaper, but every XREADGROUP and XACK would have to maintain the index.
+// new entries. As in Redis, it steps over pending entries that were deleted from the stream.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
 #include <optional>
 #include <string>
 #include <unordered_set>
+#include <utility>
 #include <vector>
 
 #include "base/hash.h"
@@ -19,6 +19,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -76,8 +77,8 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
-  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, and in
-  // Blocking::ready there is no budget to limit that work.
+  // With CLAIM, refuse a repeated key. Each repetition would step over the deleted entries again,
+  // and in Blocking::ready there is no budget to limit that work.
   if (read->claim_idle_ms) {
     const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
                                                                     read->keys.end());
@@ -189,53 +190,73 @@ int64_t IdleMs(const Db& db, const PendingEntry& entry) {
   return std::max<int64_t>(db.display_ms() - entry.delivered_ms, 0);
 }
 
-// Visits the entries that CLAIM may take, until `visit` returns false. Entries released by XNACK
-// come first, in order of release, followed by idle entries in id order. Skips entries that were
-// deleted from the stream.
-void VisitClaimable(const ReadArgs& read, const Db& db, const Stream& stream,
-                    FunctionRef<bool(const PendingEntry&)> visit) {
-  if (!read.claim_idle_ms) return;
+// An entry that CLAIM takes, with its idle time and delivery count from before the claim.
+struct ClaimedEntry {
+  StreamId id;
+  int64_t idle_ms = 0;
+  uint64_t deliveries = 0;
+};
+
+struct Claimable {
+  std::vector<ClaimedEntry> entries;
+  int64_t examined = 0;  // Also counts entries that were deleted from the stream.
+};
+
+// Finds up to `limit` entries that CLAIM may take. Entries released by XNACK come first, in order
+// of release. The others follow, ordered by falling idle time and then by id.
+Claimable FindClaimable(const ReadArgs& read, const Db& db, const Stream& stream, uint64_t limit) {
+  Claimable found;
+  if (!read.claim_idle_ms || stream.size() == 0) return found;
+  const int64_t min_idle_ms = *read.claim_idle_ms;
   const StreamGroup& group = *stream.FindGroup(read.group);
   StreamLookup entries(stream);
-  bool more = true;
-  const auto offer = [&](const PendingEntry& entry) {
-    if (IdleMs(db, entry) >= *read.claim_idle_ms && entries.Find(entry.id) != nullptr)
-      more = visit(entry);
-    return more;
+  const auto wants_more = [&] { return found.entries.size() < limit; };
+  const auto offer = [&](const PendingEntry& entry, int64_t least_idle_ms) {
+    const int64_t idle_ms = IdleMs(db, entry);
+    if (!wants_more() || idle_ms < least_idle_ms) return false;
+    ++found.examined;
+    if (entries.Find(entry.id) != nullptr)
+      found.entries.push_back({entry.id, idle_ms, entry.deliveries});
+    return true;
   };
   group.released().VisitFrom(0, [&](const keyspace::ReleasedEntry& entry) {
-    return offer(*group.pending().Find(entry.id));
+    return offer(*group.pending().Find(entry.id), min_idle_ms);
   });
-  group.pending().VisitFrom(StreamId(), [&](const PendingEntry& entry) {
-    return more && (entry.released() || offer(entry));
+  group.VisitByDelivery(stream.first_entry(), [&](const PendingEntry& entry) {
+    return offer(entry, std::max<int64_t>(min_idle_ms, 1));
   });
+  if (min_idle_ms > 0 || !wants_more()) return found;
+  // Entries with an idle time of 0 are taken in id order, even if RESTORE has put their delivery
+  // times into the future. This scan skips only entries that were examined above.
+  group.pending().VisitFrom(stream.first_entry(), [&](const PendingEntry& entry) {
+    return entry.released() || IdleMs(db, entry) > 0 || offer(entry, 0);
+  });
+  return found;
 }
 
 bool HasUndelivered(const Stream& stream, const StreamGroup& group) {
   return stream.size() > 0 && stream.last_entry() > group.last_id;
 }
 
-// Returns true if the reply of XREAD or XREADGROUP will include this stream.
-bool HasEntries(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
+// Returns true if the reply of XREAD or XREADGROUP will include this stream even if CLAIM finds
+// nothing.
+bool HasEntriesWithoutClaim(const ReadArgs& read, const Stream& stream, StreamId after) {
   if (!read.grouped) return stream.size() > 0 && stream.last_entry() > after;
   // A read of the consumer's pending entries always includes the stream, even if there are none.
-  if (after != kUndelivered) return true;
-  if (HasUndelivered(stream, *stream.FindGroup(read.group))) return true;
-  bool claimable = false;
-  VisitClaimable(read, db, stream, [&](const PendingEntry&) {
-    claimable = true;
-    return false;
-  });
-  return claimable;
+  return after != kUndelivered || HasUndelivered(stream, *stream.FindGroup(read.group));
 }
 
-// Returns true if the call has something to do: return entries, create its consumer, or update the
-// consumer's seen time.
-bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
-  if (HasEntries(read, db, stream, after)) return true;
-  if (!read.grouped) return false;
+// Returns true if XREADGROUP has to create its consumer, or to update the consumer's seen time.
+bool MustSeeConsumer(const ReadArgs& read, const Db& db, const Stream& stream) {
   const StreamConsumer* const consumer = stream.FindGroup(read.group)->FindConsumer(read.consumer);
   return consumer == nullptr || consumer->seen_ms <= db.display_ms() - kSeenPrecisionMs;
+}
+
+// Returns true if the call has something to return or to change.
+bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
+  if (HasEntriesWithoutClaim(read, stream, after)) return true;
+  return read.grouped && (MustSeeConsumer(read, db, stream) ||
+                          !FindClaimable(read, db, stream, /*limit=*/1).entries.empty());
 }
 
 template <bool kGrouped>
@@ -251,13 +272,6 @@ bool IsReady(Args args, const Db& db) {
   return false;
 }
 
-// An entry that CLAIM has taken, with its idle time and delivery count from before the claim.
-struct ClaimedEntry {
-  StreamId id;
-  int64_t idle_ms = 0;
-  uint64_t deliveries = 0;
-};
-
 // The reply for one stream.
 struct StreamResult {
   bool any = false;
@@ -269,31 +283,26 @@ struct StreamResult {
 
 // --- XREADGROUP ---
 
-// Implements CLAIM: assigns to the consumer the entries released by XNACK, and then those that have
-// been idle longest.
-std::vector<ClaimedEntry> ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
-                                    const Stream& stream, StreamGroup& group,
-                                    const SeenConsumer& seen) {
-  std::vector<ClaimedEntry> claimed;
-  size_t released = 0;
-  VisitClaimable(read, ctx.db, stream, [&](const PendingEntry& entry) {
-    claimed.push_back({entry.id, IdleMs(ctx.db, entry), entry.deliveries});
-    released += entry.released() ? 1 : 0;
-    return released < read.limit;
-  });
-  std::ranges::stable_sort(std::span(claimed).subspan(released), std::greater(),
-                           &ClaimedEntry::idle_ms);
-  claimed.resize(std::min<uint64_t>(claimed.size(), read.limit));
+// Returns the cost of the search that CLAIM has made in the stream.
+Cost CostOfClaimSearch(const ReadArgs& read, const Db& db, const Stream& stream, int64_t examined) {
+  if (db.access().feature_level >= keyspace::kCheckedBoundsLevel)
+    return {.work = examined * 4 * kElementWork};
+  const auto pending = static_cast<int64_t>(stream.FindGroup(read.group)->pending().size());
+  return {.work = pending * kElementWork / 2};
+}
+
+// Assigns the entries that CLAIM has found to the consumer.
+void ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
+               const std::vector<ClaimedEntry>& claimed, StreamGroup& group,
+               const SeenConsumer& seen) {
   std::vector<StreamId> ids;
   for (const ClaimedEntry& entry : claimed) {
     Spend(ctx.budget, CostOfPending(read.consumer, /*is_new=*/false));
-    PendingEntry& pending = group.Assign(entry.id, seen.consumer);
-    pending.delivered_ms = seen.consumer.active_ms = ctx.now_ms();
-    CountDelivery(pending);
+    seen.consumer.active_ms = ctx.now_ms();
+    CountDelivery(group.Assign(entry.id, seen.consumer, ctx.now_ms()));
     ids.push_back(entry.id);
   }
   if (!ids.empty()) NotePending(ctx, read.keys[i], group, seen, ids);
-  return claimed;
 }
 
 // Delivers up to `limit` entries that no consumer of the group has received yet.
@@ -309,9 +318,7 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
     if (read.acknowledged) return;
     consumer.active_ms = ctx.now_ms();
     if (WantsEffects(ctx)) delivered.push_back(entry.id);
-    PendingEntry& pending = group.Assign(entry.id, consumer);
-    pending.delivered_ms = ctx.now_ms();
-    pending.deliveries = 1;
+    group.Assign(entry.id, consumer, ctx.now_ms()).deliveries = 1;
   });
   range.to = group.last_id;
   NotePending(ctx, read.keys[i], group, seen, delivered);
@@ -335,9 +342,7 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
   for (const StreamId id : ids) {
     if (entries.Find(id) == nullptr) continue;
     delivered.push_back(id);
-    PendingEntry& pending = *group.ChangePending(id);
-    pending.delivered_ms = ctx.now_ms();
-    CountDelivery(pending);
+    CountDelivery(group.Assign(id, seen.consumer, ctx.now_ms()));
   }
   NotePending(ctx, read.keys[i], group, seen, delivered);
   return ids;
@@ -345,19 +350,22 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
 
 StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Stream& before = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
+  StreamResult found;
   if (read.claim_idle_ms) {
-    const auto pending = static_cast<int64_t>(before.FindGroup(read.group)->pending().size());
-    Spend(ctx.budget, {.work = pending * kElementWork / 2});
+    Claimable claimable;
+    if (after == kUndelivered) claimable = FindClaimable(read, ctx.db, before, read.limit);
+    Spend(ctx.budget, CostOfClaimSearch(read, ctx.db, before, claimable.examined));
+    found.claimed = std::move(claimable.entries);
   }
-  if (!HasWork(read, ctx.db, before, after)) return {};
-  StreamResult found{.any = HasEntries(read, ctx.db, before, after)};
+  found.any = !found.claimed.empty() || HasEntriesWithoutClaim(read, before, after);
+  if (!found.any && !MustSeeConsumer(read, ctx.db, before)) return {};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
   stream->ChangeGroup(read.group, [&](StreamGroup& group) {
     const SeenConsumer seen = SeeConsumer(ctx, group, read.consumer);
     if (!found.any) {
       NotePending(ctx, read.keys[i], group, seen, {});
     } else if (after == kUndelivered) {
-      if (read.claim_idle_ms) found.claimed = ClaimIdle(ctx, read, i, *stream, group, seen);
+      ClaimIdle(ctx, read, i, found.claimed, group, seen);
       const uint64_t left = read.limit - found.claimed.size();
       if (left == 0 || !HasUndelivered(*stream, group)) return;
       found.range = Deliver(ctx, read, i, *stream, group, seen, left);
@@ -400,7 +408,7 @@ void ReplyWithClaimed(Context& ctx, const Stream& stream, const StreamResult& fo
 
 StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Object* const object = ctx.db.FindNoTouch(read.keys[i]);
-  if (object == nullptr || !HasEntries(read, ctx.db, StreamOf(*object), after)) return {};
+  if (object == nullptr || !HasEntriesWithoutClaim(read, StreamOf(*object), after)) return {};
   StreamRange range{.from = after, .limit = read.limit};
   range.from.Increment();
   return {.any = true, .range = range};
@@ -493,9 +501,10 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
 // Returns how long a blocked XREADGROUP CLAIM should wait before checking again for entries that
 // have become idle enough to claim. Returns 0 if the call has no CLAIM.
 int64_t MsUntilClaimable(Args args, const Db& db) {
-  // Each check scans all pending entries, so check less often when there are more of them.
-  constexpr int64_t kScannedPerMs = 20;
-  int64_t interval_ms = 100;
+  constexpr int64_t kIntervalMs = 100;
+  // Each check steps over the deleted entries, so check less often when there are more of them.
+  constexpr size_t kSkippedPerMs = 20;
+  size_t skipped = 0;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (!read.claim_idle_ms || !read.error.empty()) return 0;
   // An entry that is delivered from now on needs at least this long to become claimable.
@@ -503,15 +512,21 @@ int64_t MsUntilClaimable(Args args, const Db& db) {
   for (const std::string_view key : read.keys) {
     const Object* const object = db.FindNoTouch(key);
     if (object == nullptr || object->type() != keyspace::Type::kStream) continue;
-    const StreamGroup* const group = StreamOf(*object).FindGroup(read.group);
-    if (group == nullptr) continue;
-    interval_ms += static_cast<int64_t>(group->pending().size()) / kScannedPerMs;
-    group->pending().ForEach([&](const PendingEntry& entry) {
-      const int64_t left_ms = *read.claim_idle_ms - IdleMs(db, entry);
-      if (left_ms > 0) wait_ms = std::min(wait_ms, left_ms);
+    const Stream& stream = StreamOf(*object);
+    const StreamGroup* const group = stream.FindGroup(read.group);
+    if (group == nullptr || stream.size() == 0) continue;
+    skipped += group->released().size();
+    StreamLookup entries(stream);
+    group->VisitByDelivery(stream.first_entry(), [&](const PendingEntry& entry) {
+      if (entries.Find(entry.id) == nullptr) {
+        ++skipped;
+        return true;
+      }
+      wait_ms = std::min(wait_ms, *read.claim_idle_ms - IdleMs(db, entry));
+      return false;
     });
   }
-  return std::max(wait_ms, interval_ms);
+  return std::max(wait_ms, kIntervalMs + static_cast<int64_t>(skipped / kSkippedPerMs));
 }
 
 uint64_t LastId(const Object& stream) {

@@ -367,9 +367,9 @@ class PlainReader {
     for (const client::Value& row : pending.items) {  // id, consumer, idle time, deliveries
       if (row.items.size() != 4)
         return {StatusCode::kInvalidArgument, "XPENDING returns a malformed entry"};
+      keyspace::StreamConsumer& owner = group->SeeConsumer(row.items[1].text, now_ms_);
       keyspace::PendingEntry& entry =
-          group->Assign(IdOf(row.items[0]), group->SeeConsumer(row.items[1].text, now_ms_));
-      entry.delivered_ms = now_ms_ - row.items[2].number();
+          group->Assign(IdOf(row.items[0]), owner, now_ms_ - row.items[2].number());
       entry.deliveries = static_cast<uint64_t>(row.items[3].number());
     }
     KIWI_ASSIGN_OR_RETURN(const client::Value consumers,

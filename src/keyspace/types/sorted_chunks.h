@@ -121,6 +121,18 @@ class SortedChunks {
     return taken;
   }
   bool Erase(const Key& key) { return Take(key).has_value(); }  // false if not found
+  // Removes the elements for which `erase` returns true, in time linear in the container's size.
+  template <typename Predicate>
+  void EraseIf(Predicate erase) {
+    SortedChunks kept;
+    for (Cow<std::vector<T>>& slot : chunks_) {
+      const Cow<std::vector<T>> chunk = std::move(slot);  // Frees each chunk once it is read.
+      for (const T& item : *chunk) {
+        if (!erase(item)) kept.Insert(item);
+      }
+    }
+    *this = std::move(kept);
+  }
   // Removes the first n elements and returns them.
   SortedChunks TakeFirst(size_t n) {
     SortedChunks taken;

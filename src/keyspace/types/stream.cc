@@ -255,7 +255,11 @@ std::shared_ptr<void> Stream::RemoveGroup(std::string_view name) {
 }
 
 void Stream::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
-  groups_.ChangeEach([&](Cow<StreamGroup>& group) { group.Own().ConvertTimes(convert); });
+  groups_.ChangeEach([&](Cow<StreamGroup>& group) {
+    group_bytes_ -= group->memory_bytes();
+    group.Own().ConvertTimes(convert);
+    group_bytes_ += group->memory_bytes();
+  });
 }
 
 // Clients can set entries_added and entries_read to any value, so the arithmetic on them may wrap,

@@ -1,6 +1,9 @@
 #include "keyspace/types/stream_group.h"
 
+#include <algorithm>
+#include <functional>
 #include <optional>
+#include <queue>
 #include <unordered_map>
 #include <vector>
 
@@ -26,28 +29,42 @@ StreamConsumer& StreamGroup::SeeConsumer(std::string_view consumer, int64_t now_
 
 size_t StreamGroup::RemoveConsumer(std::string_view consumer) {
   const Cow<StreamConsumer> removed = *consumers_.Find(consumer);
-  removed->pending.ForEach([&](const StreamId& id) { pending_.Erase(id); });
+  // Erasing a chunk shifts all later chunks, so rebuild the list if much of it is removed.
+  constexpr size_t kRebuildDivisor = 16;
+  if (removed->pending.size() > pending_.size() / kRebuildDivisor) {
+    pending_.EraseIf([&](const PendingEntry& entry) { return entry.consumer == &*removed->name; });
+    FindRunStarts();
+  } else {
+    removed->pending.ForEach([&](const StreamId& id) {
+      UpdateRunStarts(id, pending_.Find(id)->delivered_ms, std::nullopt);
+      pending_.Erase(id);
+    });
+  }
   consumers_.Erase(consumer);
   return removed->pending.size();
 }
 
-PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer) {
+PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer, int64_t delivered_ms) {
   PendingEntry* entry = pending_.Change(id);
   if (entry == nullptr) {
+    UpdateRunStarts(id, std::nullopt, delivered_ms);
     consumer.pending.Insert(id);
-    return pending_.Insert({.id = id, .consumer = &*consumer.name});
+    return pending_.Insert({.id = id, .delivered_ms = delivered_ms, .consumer = &*consumer.name});
   }
+  UpdateRunStarts(id, DeliveryOf(*entry).ms, delivered_ms);
   if (entry->consumer != &*consumer.name) {
     Disown(*entry);
     consumer.pending.Insert(id);
     entry->consumer = &*consumer.name;
   }
+  entry->delivered_ms = delivered_ms;
   return *entry;
 }
 
 bool StreamGroup::RemovePending(StreamId id) {
   const std::optional<PendingEntry> entry = pending_.Take(id);
   if (!entry) return false;
+  UpdateRunStarts(id, DeliveryOf(*entry).ms, std::nullopt);
   Disown(*entry);
   return true;
 }
@@ -55,8 +72,10 @@ bool StreamGroup::RemovePending(StreamId id) {
 PendingEntry& StreamGroup::Release(StreamId id) {
   PendingEntry* entry = pending_.Change(id);
   if (entry == nullptr) {
+    UpdateRunStarts(id, std::nullopt, kReleasedMs);
     entry = &pending_.Insert({.id = id});
   } else {
+    UpdateRunStarts(id, DeliveryOf(*entry).ms, kReleasedMs);
     Disown(*entry);
   }
   entry->consumer = &kNoConsumer;
@@ -73,12 +92,94 @@ void StreamGroup::Disown(const PendingEntry& entry) {
   }
 }
 
+void StreamGroup::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
+  pending_.ChangeEach([&](PendingEntry& entry) {
+    if (!entry.released()) entry.delivered_ms = convert(entry.delivered_ms);
+  });
+  consumers_.ChangeEach([&](Cow<StreamConsumer>& consumer) {
+    StreamConsumer& own = consumer.Own();
+    own.seen_ms = convert(own.seen_ms);
+    if (own.active_ms != StreamConsumer::kNever) own.active_ms = convert(own.active_ms);
+  });
+  FindRunStarts();
+}
+
 size_t StreamGroup::memory_bytes() const {
   constexpr size_t kConsumerBytes = AllocationSize(Cow<StreamConsumer>::kNodeBytes) +
                                     AllocationSize(Cow<std::string>::kNodeBytes);
   return AllocationSize(Cow<StreamGroup>::kNodeBytes) + pending_.memory_bytes() +
          consumers_.memory_bytes() + consumers_.size() * kConsumerBytes +
-         pending_.size() * sizeof(StreamId) + released_.memory_bytes();
+         pending_.size() * sizeof(StreamId) + released_.memory_bytes() + run_starts_.memory_bytes();
+}
+
+// --- the order of delivery ---
+
+void StreamGroup::UpdateRunStarts(StreamId id, std::optional<int64_t> old_ms,
+                                  std::optional<int64_t> new_ms) {
+  // Plain reads and acknowledgements need no search: they append to the last run, or remove an
+  // entry from the only one.
+  if (!new_ms && run_starts_.empty()) return;
+  if (!old_ms && new_ms && !pending_.empty() && pending_.back().id < id &&
+      DeliveryOf(pending_.back()).ms <= *new_ms) {
+    return;
+  }
+  StreamId near = id;
+  const PendingEntry* const previous = near.Decrement() ? pending_.AtOrBefore(near) : nullptr;
+  const int64_t previous_ms = previous == nullptr ? INT64_MIN : DeliveryOf(*previous).ms;
+  if (old_ms && *old_ms < previous_ms) run_starts_.Erase({*old_ms, id});
+  if (new_ms && *new_ms < previous_ms) run_starts_.Insert({*new_ms, id});
+
+  near = id;
+  const PendingEntry* const following = near.Increment() ? pending_.AtOrAfter(near) : nullptr;
+  if (following == nullptr) return;
+  const Delivery next = DeliveryOf(*following);
+  const bool was_start = next.ms < old_ms.value_or(previous_ms);
+  const bool is_start = next.ms < new_ms.value_or(previous_ms);
+  if (was_start && !is_start) run_starts_.Erase(next);
+  if (is_start && !was_start) run_starts_.Insert(next);
+}
+
+void StreamGroup::FindRunStarts() {
+  std::vector<Delivery> starts;
+  int64_t previous_ms = INT64_MIN;
+  pending_.ForEach([&](const PendingEntry& entry) {
+    const Delivery delivery = DeliveryOf(entry);
+    if (delivery.ms < previous_ms) starts.push_back(delivery);
+    previous_ms = delivery.ms;
+  });
+  std::ranges::sort(starts);
+  run_starts_ = {};
+  for (const Delivery& start : starts) run_starts_.Insert(start);
+}
+
+void StreamGroup::VisitByDelivery(StreamId from,
+                                  FunctionRef<bool(const PendingEntry&)> visit) const {
+  const PendingEntry* const first = pending_.AtOrAfter(from);
+  if (first == nullptr) return;
+  // Holds the next entry of each run that the merge has reached.
+  std::priority_queue<Delivery, std::vector<Delivery>, std::greater<>> runs;
+  runs.push(DeliveryOf(*first));
+  bool more = true;
+  const auto visit_before = [&](const Delivery& end) {
+    while (more && !runs.empty() && runs.top() < end) {
+      const Delivery earliest = runs.top();
+      runs.pop();
+      pending_.VisitFrom(earliest.id, [&](const PendingEntry& entry) {
+        if (entry.id == earliest.id) {
+          more = visit(entry);
+          return entry.id >= from;
+        }
+        if (DeliveryOf(entry) > earliest) runs.push(DeliveryOf(entry));
+        return false;
+      });
+    }
+  };
+  run_starts_.VisitFrom({INT64_MIN, StreamId()}, [&](const Delivery& start) {
+    visit_before(start);
+    if (start.id != first->id) runs.push(start);
+    return more;
+  });
+  visit_before({kReleasedMs, StreamId()});
 }
 
 // --- saving ---
@@ -139,9 +240,8 @@ bool StreamGroup::Load(ValueSource& in) {
       pending_.Insert({id, turn, deliveries, &kNoConsumer});
       continue;
     }
-    PendingEntry& entry = Assign(id, consumers_.Change(names[number])->Own());
-    entry.delivered_ms = static_cast<int64_t>(delivered);
-    entry.deliveries = deliveries;
+    StreamConsumer& owner = consumers_.Change(names[number])->Own();
+    Assign(id, owner, static_cast<int64_t>(delivered)).deliveries = deliveries;
   }
   return true;
 }

@@ -1,13 +1,22 @@
 // A consumer group of a stream: how far it has read, its consumers, and the entries that have been
 // delivered but not yet acknowledged. Copies are cheap, because the parts are copied on write.
+//
+// Pending entries are stored in id order, but XREADGROUP CLAIM needs them in order of delivery. The
+// two orders are the same until an entry is delivered a second time. So a group does not index all
+// entries by time. It divides them into runs, within which delivery times do not fall, and indexes
+// only the entries that start a new run. Merging the runs yields the order of delivery. The index
+// of a group that only reads and acknowledges stays empty.
 #pragma once
 
+#include <compare>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <type_traits>
 
+#include "base/function_ref.h"
 #include "keyspace/types/cow.h"
 #include "keyspace/types/sorted_chunks.h"
 #include "keyspace/types/stream_id.h"
@@ -81,6 +90,10 @@ class StreamGroup {
   const SortedChunks<Cow<StreamConsumer>, ConsumerName>& consumers() const { return consumers_; }
   const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
   const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null if not found
+  // Visits the pending entries that have a consumer, ordered by delivery time and then by id, until
+  // `visit` returns false. Takes logarithmic time for each visit. Entries with an id below `from`
+  // may be left out; which of them are depends only on the group's contents.
+  void VisitByDelivery(StreamId from, FunctionRef<bool(const PendingEntry&)> visit) const;
 
   // Sets the consumer's seen_ms, after creating the consumer if it is missing. The reference is
   // valid until a consumer is created or removed.
@@ -89,38 +102,49 @@ class StreamGroup {
   size_t RemoveConsumer(std::string_view consumer);
 
   // Makes the entry pending for `consumer`, taking it away from its previous consumer, if any. The
-  // caller must set delivered_ms and deliveries, which are 0 if the entry was not pending before.
-  PendingEntry& Assign(StreamId id, StreamConsumer& consumer);
+  // caller may change only the result's `deliveries`, which is 0 if the entry was not pending
+  // before.
+  PendingEntry& Assign(StreamId id, StreamConsumer& consumer, int64_t delivered_ms);
   // Makes the entry pending without a consumer (XNACK), and queues it last among the released
   // entries.
   PendingEntry& Release(StreamId id);
-  PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
   bool RemovePending(StreamId id);  // Returns false if the entry is not pending.
 
   // Applies `convert` to every timestamp.
-  template <typename Convert>
-  void ConvertTimes(Convert convert) {
-    pending_.ChangeEach([&](PendingEntry& entry) {
-      if (!entry.released()) entry.delivered_ms = convert(entry.delivered_ms);
-    });
-    consumers_.ChangeEach([&](Cow<StreamConsumer>& consumer) {
-      StreamConsumer& own = consumer.Own();
-      own.seen_ms = convert(own.seen_ms);
-      if (own.active_ms != StreamConsumer::kNever) own.active_ms = convert(own.active_ms);
-    });
-  }
+  void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
 
   size_t memory_bytes() const;  // approximate
   void Save(ValueSink& out) const;
   bool Load(ValueSource& in);  // Returns false if the input is malformed.
 
  private:
+  // The position of a pending entry in the order of delivery. Released entries come last.
+  struct Delivery {
+    int64_t ms = 0;
+    StreamId id;
+
+    friend auto operator<=>(const Delivery&, const Delivery&) = default;
+  };
+  struct DeliveryItself {
+    Delivery operator()(const Delivery& delivery) const { return delivery; }
+  };
+  static constexpr int64_t kReleasedMs = INT64_MAX;
+
+  static Delivery DeliveryOf(const PendingEntry& entry) {
+    return {entry.released() ? kReleasedMs : entry.delivered_ms, entry.id};
+  }
+  // Updates run_starts_ when the Delivery::ms of entry `id` changes. An absent time means that the
+  // entry is not pending.
+  void UpdateRunStarts(StreamId id, std::optional<int64_t> old_ms, std::optional<int64_t> new_ms);
+  void FindRunStarts();
   // Removes the entry's id from its consumer's pending list or from released_, but not from
   // pending_.
   void Disown(const PendingEntry& entry);
 
   SortedChunks<PendingEntry, PendingId> pending_;
   SortedChunks<ReleasedEntry, Turn> released_;
+  // The pending entries that were delivered earlier than their predecessor in pending_.
+  SortedChunks<Delivery, DeliveryItself> run_starts_;
   SortedChunks<Cow<StreamConsumer>, ConsumerName> consumers_;
 };
 

@@ -146,7 +146,37 @@ def test_the_scans_of_claim_are_bounded(node):
                 ("CONFIG SET storage.apply-work-limit 2000000", "OK")])
     loop = "for i = 1, 100 do redis.call('XREADGROUP', 'GROUP', 'g', 'c', unpack(ARGV)) end return 1"
     assert node.command("EVAL", loop, 1, "s", "STREAMS", "s", ">") == 1
-    assert "exceeded the limit" in str(node.command("EVAL", loop, 1, "s", "CLAIM", 99999999, "STREAMS", "s", ">"))
+    claim = "EVAL", loop, 1, "s", "COUNT", 1, "CLAIM", 0, "STREAMS", "s", ">"
+    assert node.command(*claim) == 1
+    # CLAIM skips trimmed entries at once, but steps over those that XDEL has removed.
+    assert node.command("XTRIM", "s", "MINID", 2000) == 1999
+    assert node.command(*claim) == 1
+    assert node.command("XDEL", "s", *range(2001, 5000)) == 2999
+    assert "exceeded the limit" in str(node.command(*claim))
+
+
+def test_claim_takes_entries_in_order_of_delivery(node):
+    rng, client = random.Random(1), node.client()
+    client.pipeline([*(("XADD", "s", i, "f", "v") for i in range(1, 301)), ("XGROUP", "CREATE", "s", "g", 0)])
+    for _ in range(60):
+        for _ in range(20):
+            ids, consumer = rng.sample(range(1, 301), rng.choice([1, 3, 30])), rng.randrange(30)
+            client.command(*rng.choice([
+                *[("XCLAIM", "s", "g", consumer, 0, *ids, "TIME", 1000 * rng.randint(1, 9), "FORCE", "JUSTID")] * 6,
+                ("XACK", "s", "g", *ids), ("XNACK", "s", "g", "FAIL", "IDS", 1, ids[0], "FORCE"),
+                ("XGROUP", "DELCONSUMER", "s", "g", consumer), ("XTRIM", "s", "MINID", rng.randrange(30)),
+                ("XREADGROUP", "GROUP", "g", consumer, "COUNT", 3, "STREAMS", "s", 0)]))
+        if rng.random() < 0.2:
+            ok(client.command("RESTORE", "s", 0, client.command("DUMP", "s"), "REPLACE"))
+        present = {entry[0] for entry in client.command("XRANGE", "s", "-", "+")}
+        pending = [entry for entry in client.command("XPENDING", "s", "g", "IDLE", 10**9, "-", "+", 300)
+                   if entry[0] in present]
+        released = {entry[0] for entry in pending if entry[2] == -1}
+        idle = [entry[0] for entry in sorted(pending, key=lambda entry: -entry[2]) if entry[2] != -1]
+        client.pipeline([("COPY", "s", "copy", "REPLACE"), ("XGROUP", "SETID", "copy", "g", "$")])
+        reply = client.command("XREADGROUP", "GROUP", "g", "c", "CLAIM", 10**9, "STREAMS", "copy", ">")
+        taken = [entry[0] for entry in reply[0][1]]
+        assert set(taken[:len(released)]) == released and taken[len(released):] == idle
 
 
 @pytest.mark.parametrize("line", ["INCREX n BYFLOAT {}", "INCRBYFLOAT n {}", "HINCRBYFLOAT n f {}"])

@@ -263,7 +263,7 @@ class Workload {
       StreamConsumer& consumer = group.SeeConsumer(std::string(1, Letter()), 1);
       stream->ForEach({.from = group.last_id, .limit = 100}, [&](const StreamEntry& entry) {
         stream->NoteRead(group, entry.id);
-        group.Assign(entry.id, consumer).deliveries = 1;
+        group.Assign(entry.id, consumer, 0).deliveries = 1;
       });
       for (int i = 0; i < 20 && !group.pending().empty(); ++i) {
         group.RemovePending(group.pending().front().id);

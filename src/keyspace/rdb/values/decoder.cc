@@ -183,9 +183,8 @@ class StreamDecoder final : public ValueVisitor {
   bool OnOwned(EntryId id) override {
     const Delivery* const delivery = FindUnassigned(ToStreamId(id));
     if (delivery == nullptr) return false;
-    keyspace::PendingEntry& entry = group_.Assign(delivery->id, *consumer_);
-    entry.delivered_ms = delivery->delivered_ms;
-    entry.deliveries = delivery->deliveries;
+    group_.Assign(delivery->id, *consumer_, delivery->delivered_ms).deliveries =
+        delivery->deliveries;
     return true;
   }
 

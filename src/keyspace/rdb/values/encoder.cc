@@ -68,7 +68,7 @@ StreamGroup WithoutReleased(StreamGroup group) {
   const StreamConsumer* const existing = group.FindConsumer("");
   StreamConsumer& nameless = group.SeeConsumer("", existing != nullptr ? existing->seen_ms : 0);
   while (!group.released().empty())
-    group.Assign(group.released().back().id, nameless).delivered_ms = 0;
+    group.Assign(group.released().back().id, nameless, /*delivered_ms=*/0);
   return group;
 }
 
