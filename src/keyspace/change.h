@@ -4,6 +4,7 @@
 
 #include <array>
 #include <atomic>
+#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <span>
@@ -36,6 +37,11 @@ struct Cause {
   // Non-null while Keyspace::FollowCommands is on. If a handler's effect cannot be reproduced from
   // its arguments alone, the handler appends equivalent deterministic commands to this vector.
   std::vector<std::vector<std::string>>* effects = nullptr;
+  // Once `effects` takes more than effect_bytes_max, further commands are dropped, and
+  // effects_dropped is set. The first command is never dropped.
+  size_t effect_bytes_max = SIZE_MAX;
+  mutable size_t effect_bytes = 0;
+  mutable bool effects_dropped = false;
   // The changed hash fields, for keyspace notifications (see commands::ReportFields).
   mutable std::vector<std::string_view> fields = {};
 };
@@ -80,6 +86,8 @@ class ChangeListener {
   // Called after the command's handler returns, if Cause::at_end points to this listener. The
   // command's stripe locks are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
+  // Returns the Cause::effect_bytes_max for a command that begins now.
+  virtual size_t EffectBytesMax() const { return SIZE_MAX; }
   // Called after a whole log record (a command, a transaction or a script) has been applied.
   virtual void OnRecordApplied() {}
   // The whole keyspace was replaced. OnDatabaseChanged follows for each database.

@@ -234,6 +234,7 @@ CommandCall::CommandCall(Keyspace& keyspace, int db, const AccessContext& access
     return;
   cause_.effects = &effects_;
   cause_.at_end = impl.listener;
+  if (impl.listener != nullptr) cause_.effect_bytes_max = impl.listener->EffectBytesMax();
 }
 
 CommandCall::~CommandCall() {

@@ -38,6 +38,7 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   void OnFieldsExpired(int db, std::string_view key,
                        const keyspace::ExpiredFields& fields) override;
   void OnCommandDone(const keyspace::Db& db) override;
+  size_t EffectBytesMax() const override { return feed_.record_bytes_max(); }
   void OnRecordApplied() override;
   void OnContentsReplaced() override {
     feed_.CloseAll();

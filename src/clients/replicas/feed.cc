@@ -310,11 +310,11 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   if (evicts) return;
   noted_index_ = index;
   noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
-  commands::AddEffects(db, changes, &noted_);
+  const bool complete = !db.access().cause->effects_dropped;
+  if (complete) commands::AddEffects(db, changes, &noted_);
   // End the stream if the collected commands exceed the replicas' output limit. A script that
   // overwrites one key in a loop can produce gigabytes.
-  const size_t limit = settings_.replica_output_limit().hard_bytes;
-  if (limit == 0 || noted_.bytes() <= limit) return;
+  if (complete && noted_.bytes() <= record_bytes_max()) return;
   const commands::EffectList dropped = std::exchange(noted_, {});
   MutexLock lock(mu_);
   if (stream_) EndStream("the writes of one command exceed client-output-buffer-limit");

@@ -169,6 +169,12 @@ class ReplicationFeed {
   // --- the applier ---
   // Returns true if there is a stream, so applied writes must be reported.
   bool any() const { return any_.load(std::memory_order_relaxed); }
+  // Returns the size above which the effects of one log record end the stream: the replicas' output
+  // limit, or SIZE_MAX if there is none.
+  size_t record_bytes_max() const {
+    const size_t limit = settings_.replica_output_limit().hard_bytes;
+    return limit == 0 ? SIZE_MAX : limit;
+  }
   // Collects the effects of the command that was just applied (`db.access().cause`). EndRecord
   // sends them later. The caller must still hold the command's stripe locks.
   void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)

@@ -1,5 +1,7 @@
 #include "commands/types/effects.h"
 
+#include <string>
+#include <utility>
 #include <vector>
 
 #include "keyspace/rdb/format/encoding.h"
@@ -79,6 +81,14 @@ void State(const AppliedCommand& done, EffectWriter& out) {
 }
 
 }  // namespace effects
+
+void AppendEffect(const keyspace::Cause& cause, std::vector<std::string> command) {
+  cause.effects_dropped = cause.effect_bytes > cause.effect_bytes_max;
+  if (cause.effects_dropped) return;
+  // Count less than the encoded size, so that no effects are dropped that a replica could take.
+  for (const std::string& word : command) cause.effect_bytes += word.size();
+  cause.effects->push_back(std::move(command));
+}
 
 void AppendCommand(std::span<const std::string_view> args, std::string* out) {
   resp::ReplyWriter writer(out, /*resp_version=*/2);

@@ -99,18 +99,21 @@ void Restore(const AppliedCommand& done, EffectWriter& out);
 
 // --- for handlers whose row has effects::AsNoted ---
 
-// Returns true if a replica feed or a slot migration is collecting this write's effects. If neither
-// is, NoteEffect does nothing.
+// Returns true if a replica feed or a slot migration is collecting this write's effects, and they
+// have not outgrown their limit. Otherwise NoteEffect does nothing.
 inline bool WantsEffects(const Context& ctx) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
-  return cause != nullptr && cause->effects != nullptr;
+  return cause != nullptr && cause->effects != nullptr && !cause->effects_dropped;
 }
+
+// Implements NoteEffect. Requires WantsEffects.
+void AppendEffect(const keyspace::Cause& cause, std::vector<std::string> command);
 
 // Records a command to send to Redis replicas in place of the current write.
 template <typename... Words>
 void NoteEffect(const Context& ctx, const Words&... words) {
   if (WantsEffects(ctx)) [[unlikely]]
-    ctx.db.access().cause->effects->push_back({std::string(words)...});
+    AppendEffect(*ctx.db.access().cause, {std::string(words)...});
 }
 
 // Appends `words` to the command most recently recorded by NoteEffect.

@@ -10,7 +10,6 @@
 #include <cstdint>
 #include <iterator>
 #include <limits>
-#include <map>
 #include <optional>
 #include <set>
 #include <string>
@@ -25,6 +24,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/types/stream_value.h"
 
 namespace kiwi::commands {
@@ -58,8 +58,7 @@ constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", Reference
 // The entries that one command will remove or acknowledge. The command builds this plan before it
 // changes the stream.
 struct StreamRemoval {
-  // The ids to acknowledge, by group name.
-  std::map<std::string, std::vector<keyspace::StreamId>> acknowledged;
+  Stream::IdsByGroup acknowledged;
   uint64_t trimmed = 0;                     // Number of leading entries to trim.
   std::vector<keyspace::StreamId> deleted;  // Further entries to delete, as XDEL does.
 
@@ -97,6 +96,8 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   if (trim.limit > 0) most = std::min(most, trim.limit);
   if (most == 0) return {};
 
+  if (ctx.db.access().feature_level >= keyspace::kCheckedBoundsLevel)
+    Spend(ctx.budget, {.work = static_cast<int64_t>(stream.groups().size()) * (kElementWork / 10)});
   const bool spares_pending = policy == ReferencePolicy::kAcked;
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     if (spares_pending) range.to = std::min(range.to, group->last_id);
@@ -129,7 +130,7 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
   if (ids.empty()) return removal;
   if (policy == ReferencePolicy::kDelete) {
     ForEachPending(ctx, stream, ids, [&](const StreamGroup& group, StreamId id) {
-      removal.acknowledged[group.name].push_back(id);
+      removal.acknowledged[&group].push_back(id);
     });
   }
   // Ids that form a prefix of the stream can be removed by a trim. The remaining ids come after an
@@ -146,20 +147,22 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
 // (effects.h).
 void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stream) {
   const std::string_view key = ctx.args[1];
-  for (const auto& [name, ids] : removal.acknowledged) {
-    for (const StreamId id : ids) {
-      stream->ChangeGroup(name, [id](StreamGroup& group) { group.RemovePending(id); });
-      NoteEffect(ctx, "xack", key, name, StreamIdText(id));
-    }
+  if (WantsEffects(ctx)) {
+    // Sort the groups, so that the order of the effects does not depend on their addresses.
+    std::vector<const StreamGroup*> groups;
+    groups.reserve(removal.acknowledged.size());
+    for (const auto& [group, ids] : removal.acknowledged) groups.push_back(group);
+    std::ranges::sort(groups, {}, &StreamGroup::name);
+    for (const StreamGroup* const group : groups)
+      NoteForIds(ctx, {"xack", key, group->name}, removal.acknowledged.at(group));
   }
+  stream->RemovePending(removal.acknowledged);
   if (removal.trimmed > 0) {
     stream.Trim({.by = StreamTrim::By::kLength, .length = stream->size() - removal.trimmed});
     NoteEffect(ctx, "xtrim", key, "MAXLEN", "=", std::to_string(stream->size()));
   }
-  for (const StreamId id : removal.deleted) {
-    stream->Remove(id);
-    NoteEffect(ctx, "xdel", key, StreamIdText(id));
-  }
+  for (const StreamId id : removal.deleted) stream->Remove(id);
+  NoteForIds(ctx, {"xdel", key}, removal.deleted);
 }
 
 // --- idempotent producers: XADD IDMP, XCFGSET and XIDMPRECORD ---
@@ -584,7 +587,7 @@ class DeletePlanner {
     const bool repeated = !seen_.insert(id).second;
     if (acknowledging_ != nullptr) {
       if (repeated || acknowledging_->pending().Find(id) == nullptr) return DeleteResult::kNotFound;
-      removal_.acknowledged[acknowledging_->name].push_back(id);
+      removal_.acknowledged[acknowledging_].push_back(id);
     }
     if (policy_ == ReferencePolicy::kAcked && IsReferenced(id))
       return DeleteResult::kStillReferenced;
@@ -612,7 +615,7 @@ class DeletePlanner {
 
   void AcknowledgeInOtherGroups(StreamId id) {
     stream_.groups().ForEach([&](const Cow<StreamGroup>& group) {
-      if (IsPendingElsewhere(*group, id)) removal_.acknowledged[group->name].push_back(id);
+      if (IsPendingElsewhere(*group, id)) removal_.acknowledged[&*group].push_back(id);
     });
   }
 

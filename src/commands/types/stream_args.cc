@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <memory>
+#include <utility>
+#include <vector>
 
 #include "base/numbers.h"
 #include "base/thresholds.h"
@@ -167,6 +169,21 @@ SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string
   return {group.SeeConsumer(name, ctx.now_ms()), created};
 }
 
+void NoteForIds(const Context& ctx, std::initializer_list<std::string_view> head,
+                std::span<const StreamId> ids, Args tail) {
+  constexpr size_t kHeadBytesPerId = 128;
+  size_t head_bytes = 0;
+  for (const std::string_view word : head) head_bytes += word.size();
+  while (!ids.empty() && WantsEffects(ctx)) {
+    const size_t count = std::min(ids.size(), 1 + head_bytes / kHeadBytesPerId);
+    std::vector<std::string> command(head.begin(), head.end());
+    for (const StreamId id : ids.first(count)) command.push_back(StreamIdText(id));
+    command.insert(command.end(), tail.begin(), tail.end());
+    AppendEffect(*ctx.db.access().cause, std::move(command));
+    ids = ids.subspan(count);
+  }
+}
+
 void NoteGroupPosition(const Context& ctx, std::string_view key,
                        const keyspace::StreamGroup& group) {
   NoteEffect(ctx, "xgroup", "SETID", key, group.name, StreamIdText(group.last_id), "ENTRIESREAD",
@@ -180,12 +197,26 @@ void NotePending(const Context& ctx, std::string_view key, const keyspace::Strea
   if (ids.empty() && seen.created) {
     NoteEffect(ctx, "xgroup", "createconsumer", key, group.name, consumer);
   }
-  for (const StreamId id : ids) {
+  NoteClaims(ctx, key, group, consumer, ids);
+}
+
+void NoteClaims(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
+                std::string_view consumer, std::span<const StreamId> ids) {
+  const auto time_and_count = [&](StreamId id) {
     const keyspace::PendingEntry& entry = *group.pending().Find(id);
-    NoteEffect(ctx, "xclaim", key, group.name, consumer, "0", StreamIdText(id), "TIME",
-               std::to_string(ShownUnixMs(ctx, entry.delivered_ms)), "RETRYCOUNT",
-               std::to_string(entry.deliveries), "FORCE", "JUSTID", "LASTID",
-               StreamIdText(group.last_id));
+    return std::pair(entry.released() ? 0 : ShownUnixMs(ctx, entry.delivered_ms), entry.deliveries);
+  };
+  while (!ids.empty() && WantsEffects(ctx)) {
+    const auto shared = time_and_count(ids.front());
+    size_t count = 1;
+    while (count < ids.size() && time_and_count(ids[count]) == shared) ++count;
+    const std::string time = std::to_string(shared.first);
+    const std::string deliveries = std::to_string(shared.second);
+    const std::string last_id = StreamIdText(group.last_id);
+    const std::string_view options[] = {"TIME",  time,     "RETRYCOUNT", deliveries,
+                                        "FORCE", "JUSTID", "LASTID",     last_id};
+    NoteForIds(ctx, {"xclaim", key, group.name, consumer, "0"}, ids.first(count), options);
+    ids = ids.subspan(count);
   }
 }
 

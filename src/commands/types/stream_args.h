@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <initializer_list>
 #include <span>
 #include <string>
 #include <string_view>
@@ -62,12 +63,20 @@ struct SeenConsumer {
 // seen time to now.
 SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string_view name);
 
+// Records the command `head`, id, `tail` for each of `ids`. If `head` is long, several ids share
+// one command, so that the names in it are not repeated for each.
+void NoteForIds(const Context& ctx, std::initializer_list<std::string_view> head,
+                std::span<const keyspace::StreamId> ids, Args tail = {});
 // Records a command that sends the group's last delivered id to Redis replicas.
 void NoteGroupPosition(const Context& ctx, std::string_view key,
                        const keyspace::StreamGroup& group);
 // Records the commands that create the consumer on Redis replicas and make `ids` pending for it.
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
                  const SeenConsumer& seen, std::span<const keyspace::StreamId> ids);
+// Records the commands that give the pending entries `ids` to `consumer` on Redis replicas, with
+// their current delivery times and counts.
+void NoteClaims(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
+                std::string_view consumer, std::span<const keyspace::StreamId> ids);
 
 // XNACK FATAL sets this delivery count, which later deliveries leave unchanged.
 inline constexpr uint64_t kDeliveriesMax = INT64_MAX;

@@ -243,13 +243,14 @@ void Xnack(Context& ctx) {
       Spend(ctx.budget, CostOfPending({}, group.pending().Find(id) == nullptr));
       PendingEntry& entry = group.Release(id);
       entry.deliveries = DeliveriesAfter(nack, entry.deliveries);
-      // Replicas may not support XNACK, so send them an XCLAIM for a consumer with an empty name.
-      // Skip entries that were deleted from the stream, because XCLAIM would remove them from the
-      // pending list.
-      if (!WantsEffects(ctx) || StreamLookup(*stream).Find(id) == nullptr) continue;
-      NoteEffect(ctx, "xclaim", ctx.args[1], group.name, "", "0", StreamIdText(id), "TIME", "0",
-                 "RETRYCOUNT", std::to_string(entry.deliveries), "FORCE", "JUSTID");
     }
+    if (!WantsEffects(ctx)) return;
+    // Replicas may not support XNACK, so send them an XCLAIM for a consumer with an empty name.
+    // Skip entries that were deleted from the stream, because XCLAIM would remove them from the
+    // pending list.
+    StreamLookup entries(*stream);
+    std::erase_if(nack.ids, [&](StreamId id) { return entries.Find(id) == nullptr; });
+    NoteClaims(ctx, ctx.args[1], group, /*consumer=*/"", nack.ids);
   });
 }
 
@@ -318,9 +319,7 @@ void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group
 void NoteClaimed(const Context& ctx, const StreamGroup& group, const SeenConsumer& seen,
                  std::span<const StreamId> claimed, std::span<const StreamId> gone) {
   NotePending(ctx, ctx.args[1], group, seen, claimed);
-  for (const StreamId id : gone) {
-    NoteEffect(ctx, "xack", ctx.args[1], group.name, StreamIdText(id));
-  }
+  NoteForIds(ctx, {"xack", ctx.args[1], group.name}, gone);
 }
 
 // Replies with the claimed entries or their ids. All of them must be in the stream.

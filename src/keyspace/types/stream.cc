@@ -247,6 +247,25 @@ bool Stream::AddGroup(StreamGroup group) {
   return true;
 }
 
+void Stream::RemovePending(const IdsByGroup& ids) {
+  if (ids.empty()) return;
+  // Look up a single group by name, unless comparing its name takes longer than visiting them all.
+  if (const auto& only = *ids.begin();
+      ids.size() == 1 && only.first->name.size() < groups_.size()) {
+    return ChangeGroup(only.first->name, [&](StreamGroup& group) {
+      for (const StreamId id : only.second) group.RemovePending(id);
+    });
+  }
+  groups_.ChangeEach([&](Cow<StreamGroup>& group) {
+    const auto found = ids.find(&*group);
+    if (found == ids.end()) return;
+    StreamGroup& own = group.Own();
+    group_bytes_ -= own.memory_bytes();
+    for (const StreamId id : found->second) own.RemovePending(id);
+    group_bytes_ += own.memory_bytes();
+  });
+}
+
 std::shared_ptr<void> Stream::RemoveGroup(std::string_view name) {
   auto removed = std::make_shared<Cow<StreamGroup>>(*groups_.Find(name));
   group_bytes_ -= (*removed)->memory_bytes();

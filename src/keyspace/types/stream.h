@@ -8,6 +8,8 @@
 #include <optional>
 #include <span>
 #include <string_view>
+#include <unordered_map>
+#include <vector>
 
 #include "base/function_ref.h"
 #include "keyspace/settings.h"
@@ -119,6 +121,10 @@ class Stream : public StreamEntries {
     change(group);
     group_bytes_ += group.memory_bytes() - before;
   }
+  // Ids by group. Keying by address avoids comparing names, which may be long.
+  using IdsByGroup = std::unordered_map<const StreamGroup*, std::vector<StreamId>>;
+  // Removes pending entries. The stream's groups must not have changed since `ids` was filled.
+  void RemovePending(const IdsByGroup& ids);
   // Removes an existing group and returns it, so that the caller can free it in the background.
   std::shared_ptr<void> RemoveGroup(std::string_view name);
   // Applies `convert` to every timestamp in the groups.

@@ -1,0 +1,39 @@
+"""A long name in a stream is counted, and is handled once instead of once for each pending entry."""
+import pytest
+
+from testing.replication import follow
+from testing.resp import RespError, error_of, info, ok
+from testing.wait import wait_until
+
+MB = 1 << 20
+LONG = "n" * MB
+ENTRIES = 50_000
+
+
+def fill(client, group="g"):
+    client.command("EVAL", "for i = 1, ARGV[1] do redis.call('XADD', 's', i, 'f', 'v') end", 1, "s", ENTRIES)
+    ok(client.command("XGROUP", "CREATE", "s", group, 0))
+
+
+def test_a_replica_gets_a_long_name_for_many_entries_at_once(node, client, reference):
+    follow(reference, node)
+    fill(client, LONG)
+    client.command("XREADGROUP", "GROUP", LONG, LONG, "STREAMS", "s", ">")
+    assert client.command("XTRIM", "s", "MAXLEN", 10, "DELREF") == ENTRIES - 10
+    wait_until("the replica has trimmed", lambda: reference.command("XLEN", "s") == 10
+               and reference.command("XPENDING", "s", LONG) == client.command("XPENDING", "s", LONG))
+    assert int(info(client)["sync_full"]) == 1
+    assert int(info(client)["master_repl_offset"]) < 30 * MB
+
+
+def test_the_output_limit_of_replicas_applies_while_effects_grow(node, client, reference):
+    fill(client)
+    # Neighbours have different delivery counts, so each entry needs an XCLAIM of its own.
+    client.command("XREADGROUP", "GROUP", "g", "c", "COUNT", 1000, "STREAMS", "s", ">")
+    client.command("XCLAIM", "s", "g", "c", 0, *range(1, 1000, 2))
+    follow(reference, node)
+    ok(client.command("CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0"))
+    client.command("XAUTOCLAIM", "s", "g", LONG, 0, 0, "COUNT", 1000, "JUSTID")
+    assert node.peak_memory() < 300 * MB
+    wait_until("the replica has synchronized again",
+               lambda: reference.command("XPENDING", "s", "g") == client.command("XPENDING", "s", "g"))
