@@ -209,6 +209,8 @@ class ReplyBound {
   // Returns true if the reply grew too large and was replaced by an error. The handler must then
   // return.
   bool Exceeded();
+  // Excludes the bytes so far from the limit. TakeBack still removes them.
+  void RestartCount() { before_ = Bytes(); }
   // Removes everything that was written or deferred since construction.
   void TakeBack();
 
@@ -219,7 +221,7 @@ class ReplyBound {
   DeferredReply* const deferred_;
   const size_t begin_;
   const size_t parts_;  // The number of deferred parts that precede this reply.
-  const size_t before_;
+  size_t before_;
 };
 
 }  // namespace kiwi::commands

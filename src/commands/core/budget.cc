@@ -46,8 +46,9 @@ Cost CostOfStream(const keyspace::Stream& stream) {
   });
   stream.groups().ForEach([&](const auto& group) {
     AddElement(&cost, group->name.size());
-    group->consumers().ForEach(
-        [&](const auto& consumer) { AddElement(&cost, consumer->name->size()); });
+    group->ForEachConsumer([&](const keyspace::StreamConsumer& consumer) {
+      AddElement(&cost, consumer.name->size());
+    });
     const auto pending = static_cast<int64_t>(group->pending().size());
     cost.work += pending * kElementWork;
     cost.growth += pending * kElementGrowth;

@@ -66,18 +66,18 @@ void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(
     released.clear();
     added(std::exchange(bytes, 0) + from.name.size());
   };
-  from.consumers().ForEach([&](const auto& consumer) {
+  from.ForEachConsumer([&](const keyspace::StreamConsumer& consumer) {
     const auto add = [&](const keyspace::StreamId* id) {
-      if (bytes >= kBatchBytes + from.name.size() + 2 * consumer->name->size()) flush();
-      if (batch.empty() || batch.back().first != &*consumer) {
-        batch.push_back({&*consumer, {}});
-        bytes += consumer->name->size();
+      if (bytes >= kBatchBytes + from.name.size() + 2 * consumer.name->size()) flush();
+      if (batch.empty() || batch.back().first != &consumer) {
+        batch.push_back({&consumer, {}});
+        bytes += consumer.name->size();
       }
       if (id != nullptr) batch.back().second.push_back(*id);
       bytes += kStreamPartBytes;
     };
     add(nullptr);
-    consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&id); });
+    consumer.pending.ForEach([&](const keyspace::StreamId& id) { add(&id); });
   });
   from.released().ForEach([&](const keyspace::ReleasedEntry& entry) {
     if (bytes >= kBatchBytes + from.name.size()) flush();

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "commands/core/budget.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
@@ -432,6 +433,26 @@ void Xautoclaim(Context& ctx) {
 
 // --- XPENDING ---
 
+// Replies with the name of the entry's consumer. A reply may repeat a long name for each entry, so
+// the copy is deferred if possible. If this returns false, the handler must return.
+bool ReplyOwner(Context& ctx, const StreamGroup& group, const PendingEntry& entry) {
+  if (entry.released()) {
+    ctx.reply.Bulk("");
+    return true;
+  }
+  const Cow<std::string>& name = group.OwnerOf(entry).name;
+  if (CopyBudget(ctx).Take(name->size()) || ctx.deferred == nullptr) {
+    ctx.reply.Bulk(*name);
+    return true;
+  }
+  if (!ctx.deferred->Accepts()) return false;
+  ctx.deferred->Add(ctx.reply, name->size(), [name](ReplyWriter& reply) {
+    reply.Bulk(*name);
+    return true;
+  });
+  return true;
+}
+
 void ReplyPendingSummary(Context& ctx, const StreamGroup& group) {
   ctx.reply.Array(4);
   ctx.reply.Integer(static_cast<int64_t>(group.pending().size()));
@@ -442,17 +463,17 @@ void ReplyPendingSummary(Context& ctx, const StreamGroup& group) {
   }
   ReplyStreamId(ctx.reply, group.pending().front().id);
   ReplyStreamId(ctx.reply, group.pending().back().id);
-  Spend(ctx.budget, {.work = static_cast<int64_t>(group.consumers().size()) * kElementWork / 10});
-  size_t count = 0;
-  group.consumers().ForEach(
-      [&](const Cow<StreamConsumer>& consumer) { count += !consumer->pending.empty(); });
-  ctx.reply.Array(count);
-  group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
-    if (consumer->pending.empty()) return;
-    ctx.reply.Array(2);
-    ctx.reply.Bulk(*consumer->name);
-    ctx.reply.BulkInteger(static_cast<int64_t>(consumer->pending.size()));
+  Spend(ctx.budget, {.work = static_cast<int64_t>(group.consumer_count()) * kElementWork / 10});
+  std::vector<const StreamConsumer*> owners;
+  group.ForEachConsumer([&](const StreamConsumer& consumer) {
+    if (!consumer.pending.empty()) owners.push_back(&consumer);
   });
+  ctx.reply.Array(owners.size());
+  for (const StreamConsumer* const owner : owners) {
+    ctx.reply.Array(2);
+    ctx.reply.Bulk(*owner->name);
+    ctx.reply.BulkInteger(static_cast<int64_t>(owner->pending.size()));
+  }
 }
 
 struct PendingArgs {
@@ -491,11 +512,12 @@ void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& arg
   } else {
     group.pending().VisitFrom(args.range.from, take);
   }
+  ReplyBound bound(ctx);
   ctx.reply.Array(found.size());
   for (const PendingEntry* const entry : found) {
     ctx.reply.Array(4);
     ReplyStreamId(ctx.reply, entry->id);
-    ctx.reply.Bulk(*entry->consumer);
+    if (!ReplyOwner(ctx, group, *entry) || bound.Exceeded()) return;
     ctx.reply.Integer(entry->released() ? -1 : ShownIdleMs(ctx, entry->delivered_ms));
     ctx.reply.Integer(static_cast<int64_t>(entry->deliveries));
   }
@@ -556,14 +578,14 @@ void InfoConsumers(Context& ctx) {
   if (!FindStreamToDescribe(ctx, &stream)) return;
   const StreamGroup* const group = stream->FindGroup(ctx.args[3]);
   if (group == nullptr) return ctx.reply.Error(NoSuchGroupError(ctx.args[2], ctx.args[3]));
-  ctx.reply.Array(group->consumers().size());
-  group->consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
+  ctx.reply.Array(group->consumer_count());
+  group->ForEachConsumer([&](const StreamConsumer& consumer) {
     ctx.reply.Map(4);
-    ReplyName(ctx.reply, *consumer->name);
-    ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(consumer->pending.size()));
-    ReplyNumber(ctx.reply, "idle", ShownIdleMs(ctx, consumer->seen_ms));
-    const bool never = consumer->active_ms == StreamConsumer::kNever;
-    ReplyNumber(ctx.reply, "inactive", never ? -1 : ShownIdleMs(ctx, consumer->active_ms));
+    ReplyName(ctx.reply, *consumer.name);
+    ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(consumer.pending.size()));
+    ReplyNumber(ctx.reply, "idle", ShownIdleMs(ctx, consumer.seen_ms));
+    const bool never = consumer.active_ms == StreamConsumer::kNever;
+    ReplyNumber(ctx.reply, "inactive", never ? -1 : ShownIdleMs(ctx, consumer.active_ms));
   });
 }
 
@@ -574,7 +596,7 @@ void InfoGroups(Context& ctx) {
   stream->groups().ForEach([&](const Cow<StreamGroup>& group) {
     ctx.reply.Map(6);
     ReplyName(ctx.reply, group->name);
-    ReplyNumber(ctx.reply, "consumers", static_cast<int64_t>(group->consumers().size()));
+    ReplyNumber(ctx.reply, "consumers", static_cast<int64_t>(group->consumer_count()));
     ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(group->pending().size()));
     ReplyId(ctx.reply, "last-delivered-id", group->last_id);
     ReplyProgress(ctx.reply, *stream, *group);
@@ -582,8 +604,9 @@ void InfoGroups(Context& ctx) {
 }
 
 // Replies with one group of XINFO STREAM FULL. Lists up to `limit` pending entries for the group
-// and for each consumer.
-void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& group, uint64_t limit) {
+// and for each consumer. If this returns false, the handler must return.
+bool ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& group, uint64_t limit,
+                     ReplyBound& bound) {
   ReplyWriter& reply = ctx.reply;
   const bool has_released = !group.released().empty();
   reply.Map(has_released ? 8 : 7);
@@ -596,28 +619,31 @@ void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
   reply.Bulk("pending");
   uint64_t left = std::min<uint64_t>(limit, group.pending().size());
   reply.Array(left);
+  bool goes_on = true;
   group.pending().VisitFrom(StreamId(), [&](const PendingEntry& entry) {
     if (left-- == 0) return false;
     reply.Array(4);
     ReplyStreamId(reply, entry.id);
-    reply.Bulk(*entry.consumer);
+    goes_on = ReplyOwner(ctx, group, entry) && !bound.Exceeded();
+    if (!goes_on) return false;
     reply.Integer(entry.released() ? 0 : ShownUnixMs(ctx, entry.delivered_ms));
     reply.Integer(static_cast<int64_t>(entry.deliveries));
     return true;
   });
+  if (!goes_on) return false;
   reply.Bulk("consumers");
-  reply.Array(group.consumers().size());
-  group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
+  reply.Array(group.consumer_count());
+  group.ForEachConsumer([&](const StreamConsumer& consumer) {
     reply.Map(5);
-    ReplyName(reply, *consumer->name);
-    ReplyNumber(reply, "seen-time", ShownUnixMs(ctx, consumer->seen_ms));
-    const bool never = consumer->active_ms == StreamConsumer::kNever;
-    ReplyNumber(reply, "active-time", never ? -1 : ShownUnixMs(ctx, consumer->active_ms));
-    ReplyNumber(reply, "pel-count", static_cast<int64_t>(consumer->pending.size()));
+    ReplyName(reply, *consumer.name);
+    ReplyNumber(reply, "seen-time", ShownUnixMs(ctx, consumer.seen_ms));
+    const bool never = consumer.active_ms == StreamConsumer::kNever;
+    ReplyNumber(reply, "active-time", never ? -1 : ShownUnixMs(ctx, consumer.active_ms));
+    ReplyNumber(reply, "pel-count", static_cast<int64_t>(consumer.pending.size()));
     reply.Bulk("pending");
-    left = std::min<uint64_t>(limit, consumer->pending.size());
+    left = std::min<uint64_t>(limit, consumer.pending.size());
     reply.Array(left);
-    consumer->pending.VisitFrom(StreamId(), [&](const StreamId& id) {
+    consumer.pending.VisitFrom(StreamId(), [&](const StreamId& id) {
       if (left-- == 0) return false;
       const PendingEntry& entry = *group.pending().Find(id);
       reply.Array(3);
@@ -627,6 +653,7 @@ void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
       return true;
     });
   });
+  return true;
 }
 
 void ReplyEdge(ReplyWriter& reply, std::string_view name, const Stream& stream, bool last) {
@@ -671,6 +698,7 @@ void InfoStream(Context& ctx) {
   const Stream& stream = *found;
   const auto leaves = static_cast<int64_t>(stream.leaf_count());
   const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
+  ReplyBound bound(ctx);
   ctx.reply.Map((full ? 9 : 10) + (has_producers ? kProducerFields : 0));
   ReplyNumber(ctx.reply, "length", static_cast<int64_t>(stream.size()));
   // Kiwi's streams have no radix tree. Report the number of leaves, and about as many nodes as
@@ -690,10 +718,12 @@ void InfoStream(Context& ctx) {
   }
   ctx.reply.Bulk("entries");
   if (!ReplyStreamRange(ctx, stream, {.limit = limit})) return;
+  bound.RestartCount();  // Only the groups are bounded, because they repeat the names of consumers.
   ctx.reply.Bulk("groups");
   ctx.reply.Array(stream.groups().size());
-  stream.groups().ForEach(
-      [&](const Cow<StreamGroup>& group) { ReplyWholeGroup(ctx, stream, *group, limit); });
+  stream.groups().VisitFrom({}, [&](const Cow<StreamGroup>& group) {
+    return ReplyWholeGroup(ctx, stream, *group, limit, bound);
+  });
 }
 
 // --- specs ---

@@ -81,7 +81,8 @@ void AddStream(const keyspace::Stream& stream, bool omit_deleted_pending,
     keyspace::StreamLookup messages(stream);
     group->pending().ForEach([&](const keyspace::PendingEntry& entry) {
       if (omit_deleted_pending && messages.Find(entry.id) == nullptr) return;
-      parts->push_back("pending " + IdText(entry.id) + " " + *entry.consumer);
+      const std::string owner = entry.released() ? "" : *group->OwnerOf(entry).name;
+      parts->push_back("pending " + IdText(entry.id) + " " + owner);
     });
   });
 }

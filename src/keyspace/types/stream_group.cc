@@ -11,28 +11,37 @@
 
 namespace kiwi::keyspace {
 const StreamConsumer* StreamGroup::FindConsumer(std::string_view consumer) const {
-  const Cow<StreamConsumer>* const found = consumers_.Find(consumer);
-  return found == nullptr ? nullptr : &**found;
+  const NamedNumber* const named = numbers_.Find(consumer);
+  return named == nullptr ? nullptr : &**consumers_.Find(named->number);
+}
+
+const StreamConsumer& StreamGroup::OwnerOf(const PendingEntry& entry) const {
+  return **consumers_.Find(entry.consumer);
+}
+
+void StreamGroup::ForEachConsumer(FunctionRef<void(const StreamConsumer&)> visit) const {
+  numbers_.ForEach([&](const NamedNumber& named) { visit(**consumers_.Find(named.number)); });
 }
 
 StreamConsumer& StreamGroup::SeeConsumer(std::string_view consumer, int64_t now_ms) {
-  Cow<StreamConsumer>* found = consumers_.Change(consumer);
-  if (found == nullptr) {
-    Cow<StreamConsumer> added;
-    added.Own().name = Cow(std::string(consumer));
-    found = &consumers_.Insert(std::move(added));
+  const NamedNumber* named = numbers_.Find(consumer);
+  if (named == nullptr) {
+    const uint64_t number = consumers_.empty() ? 0 : consumers_.back()->number + 1;
+    named = &numbers_.Insert({Cow(std::string(consumer)), number});
+    consumers_.Insert(Cow(StreamConsumer{.name = named->name, .number = number, .pending = {}}));
   }
-  StreamConsumer& seen = found->Own();
+  StreamConsumer& seen = consumers_.Change(named->number)->Own();
   seen.seen_ms = now_ms;
   return seen;
 }
 
 size_t StreamGroup::RemoveConsumer(std::string_view consumer) {
-  const Cow<StreamConsumer> removed = *consumers_.Find(consumer);
+  const uint64_t number = numbers_.Find(consumer)->number;
+  const Cow<StreamConsumer> removed = *consumers_.Find(number);
   // Erasing a chunk shifts all later chunks, so rebuild the list if much of it is removed.
   constexpr size_t kRebuildDivisor = 16;
   if (removed->pending.size() > pending_.size() / kRebuildDivisor) {
-    pending_.EraseIf([&](const PendingEntry& entry) { return entry.consumer == &*removed->name; });
+    pending_.EraseIf([&](const PendingEntry& entry) { return entry.consumer == number; });
     FindRunStarts();
   } else {
     removed->pending.ForEach([&](const StreamId& id) {
@@ -40,7 +49,8 @@ size_t StreamGroup::RemoveConsumer(std::string_view consumer) {
       pending_.Erase(id);
     });
   }
-  consumers_.Erase(consumer);
+  consumers_.Erase(number);
+  numbers_.Erase(consumer);
   return removed->pending.size();
 }
 
@@ -49,13 +59,13 @@ PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer, int64_t
   if (entry == nullptr) {
     UpdateRunStarts(id, std::nullopt, delivered_ms);
     consumer.pending.Insert(id);
-    return pending_.Insert({.id = id, .delivered_ms = delivered_ms, .consumer = &*consumer.name});
+    return pending_.Insert({.id = id, .delivered_ms = delivered_ms, .consumer = consumer.number});
   }
   UpdateRunStarts(id, DeliveryOf(*entry).ms, delivered_ms);
-  if (entry->consumer != &*consumer.name) {
+  if (entry->consumer != consumer.number) {
     Disown(*entry);
     consumer.pending.Insert(id);
-    entry->consumer = &*consumer.name;
+    entry->consumer = consumer.number;
   }
   entry->delivered_ms = delivered_ms;
   return *entry;
@@ -78,7 +88,7 @@ PendingEntry& StreamGroup::Release(StreamId id) {
     UpdateRunStarts(id, DeliveryOf(*entry).ms, kReleasedMs);
     Disown(*entry);
   }
-  entry->consumer = &kNoConsumer;
+  entry->consumer = PendingEntry::kNoConsumer;
   entry->delivered_ms = released_.empty() ? 0 : released_.back().turn + 1;
   released_.Insert({entry->delivered_ms, id});
   return *entry;
@@ -88,7 +98,7 @@ void StreamGroup::Disown(const PendingEntry& entry) {
   if (entry.released()) {
     released_.Erase(entry.delivered_ms);
   } else {
-    consumers_.Change(*entry.consumer)->Own().pending.Erase(entry.id);
+    consumers_.Change(entry.consumer)->Own().pending.Erase(entry.id);
   }
 }
 
@@ -108,7 +118,7 @@ size_t StreamGroup::memory_bytes() const {
   constexpr size_t kConsumerBytes = AllocationSize(Cow<StreamConsumer>::kNodeBytes) +
                                     AllocationSize(Cow<std::string>::kNodeBytes);
   return AllocationSize(Cow<StreamGroup>::kNodeBytes) + pending_.memory_bytes() +
-         consumers_.memory_bytes() + consumers_.size() * kConsumerBytes +
+         consumers_.memory_bytes() + numbers_.memory_bytes() + consumers_.size() * kConsumerBytes +
          pending_.size() * sizeof(StreamId) + released_.memory_bytes() + run_starts_.memory_bytes();
 }
 
@@ -188,22 +198,21 @@ void StreamGroup::Save(ValueSink& out) const {
   out.AppendString(name);
   last_id.Save(out);
   out.AppendVarint(static_cast<uint64_t>(entries_read));
-  // In the saved format, a pending entry refers to its consumer by index. This maps names to
-  // indexes.
-  std::unordered_map<std::string_view, uint64_t> numbers;
+  // In the saved format, a pending entry refers to its consumer by index.
+  std::unordered_map<uint64_t, uint64_t> index_by_number;
   out.AppendVarint(consumers_.size());
-  consumers_.ForEach([&](const Cow<StreamConsumer>& consumer) {
-    numbers.emplace(*consumer->name, numbers.size());
-    out.AppendString(*consumer->name);
-    out.AppendVarint(static_cast<uint64_t>(consumer->seen_ms));
-    out.AppendVarint(static_cast<uint64_t>(consumer->active_ms));
+  ForEachConsumer([&](const StreamConsumer& consumer) {
+    index_by_number.emplace(consumer.number, index_by_number.size());
+    out.AppendString(*consumer.name);
+    out.AppendVarint(static_cast<uint64_t>(consumer.seen_ms));
+    out.AppendVarint(static_cast<uint64_t>(consumer.active_ms));
   });
   out.AppendVarint(pending_.size());
   pending_.ForEach([&](const PendingEntry& entry) {
     entry.id.Save(out);
     out.AppendVarint(static_cast<uint64_t>(entry.delivered_ms));
     out.AppendVarint(entry.deliveries);
-    out.AppendVarint(entry.released() ? numbers.size() : numbers.at(*entry.consumer));
+    out.AppendVarint(entry.released() ? consumers_.size() : index_by_number.at(entry.consumer));
   });
 }
 
@@ -216,14 +225,15 @@ bool StreamGroup::Load(ValueSource& in) {
   if (!last_id.Load(in) || !in.GetVarint(&number)) return false;
   entries_read = static_cast<int64_t>(number);
   if (!in.GetVarint(&count)) return false;
-  std::vector<std::string> names;
+  // Consumers are numbered from 0, so each one's number equals its index in the saved format.
   for (; count > 0; --count) {
-    if (!in.GetString(&bytes) || (!names.empty() && bytes <= names.back())) return false;
-    names.emplace_back(bytes);
+    if (!in.GetString(&bytes) || (!numbers_.empty() && bytes <= *numbers_.back().name))
+      return false;
+    StreamConsumer& consumer = SeeConsumer(bytes, 0);
     uint64_t active = 0;
     if (!in.GetVarint(&number) || !in.GetVarint(&active)) return false;
-    SeeConsumer(names.back(), static_cast<int64_t>(number)).active_ms =
-        static_cast<int64_t>(active);
+    consumer.seen_ms = static_cast<int64_t>(number);
+    consumer.active_ms = static_cast<int64_t>(active);
   }
   if (!in.GetVarint(&count)) return false;
   for (; count > 0; --count) {
@@ -231,16 +241,16 @@ bool StreamGroup::Load(ValueSource& in) {
     uint64_t delivered = 0;
     uint64_t deliveries = 0;
     if (!id.Load(in) || !in.GetVarint(&delivered) || !in.GetVarint(&deliveries)) return false;
-    if (!in.GetVarint(&number) || number > names.size()) return false;
+    if (!in.GetVarint(&number) || number > consumers_.size()) return false;
     if (!pending_.empty() && id <= pending_.back().id) return false;
-    if (number == names.size()) {
+    if (number == consumers_.size()) {
       const auto turn = static_cast<int64_t>(delivered);
       if (released_.Find(turn) != nullptr) return false;
       released_.Insert({turn, id});
-      pending_.Insert({id, turn, deliveries, &kNoConsumer});
+      pending_.Insert({id, turn, deliveries, PendingEntry::kNoConsumer});
       continue;
     }
-    StreamConsumer& owner = consumers_.Change(names[number])->Own();
+    StreamConsumer& owner = consumers_.Change(number)->Own();
     Assign(id, owner, static_cast<int64_t>(delivered)).deliveries = deliveries;
   }
   return true;

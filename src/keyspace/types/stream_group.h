@@ -32,26 +32,24 @@ struct StreamIdItself {  // NOLINTNEXTLINE(bugprone-return-const-ref-from-parame
 struct StreamConsumer {
   static constexpr int64_t kNever = -1;
 
-  Cow<std::string> name;       // never changes
+  Cow<std::string> name;  // never changes
+  // Identifies the consumer within its group, so that pending entries need not refer to it by name,
+  // which may be long. Numbers are not saved, and may differ between nodes.
+  uint64_t number = 0;
   int64_t seen_ms = 0;         // last attempt to read or claim
   int64_t active_ms = kNever;  // last time that an entry was delivered or claimed
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
-// PendingEntry::consumer points to this sentinel if XNACK has released the entry. The sentinel is
-// recognised by its address, not by its contents.
-inline const std::string kNoConsumer;
-
 struct PendingEntry {
-  bool released() const { return consumer == &kNoConsumer; }
+  static constexpr uint64_t kNoConsumer = UINT64_MAX;
+
+  bool released() const { return consumer == kNoConsumer; }
 
   StreamId id;
   int64_t delivered_ms = 0;  // Last delivery time. For a released entry, holds ReleasedEntry::turn.
   uint64_t deliveries = 0;
-  // The owning consumer, or &kNoConsumer. Points to StreamConsumer::name, which all copies of the
-  // consumer share. The pointer cannot dangle, because removing a consumer also removes its pending
-  // entries.
-  const std::string* consumer = nullptr;
+  uint64_t consumer = kNoConsumer;  // The owner's StreamConsumer::number, unless XNACK released it.
 };
 // PendingEntry must be cheap to copy, because each insertion or removal shifts about half a chunk
 // of entries.
@@ -74,11 +72,6 @@ class StreamGroup {
   struct Turn {
     int64_t operator()(const ReleasedEntry& entry) const { return entry.turn; }
   };
-  struct ConsumerName {
-    std::string_view operator()(const Cow<StreamConsumer>& consumer) const {
-      return *consumer->name;
-    }
-  };
 
   explicit StreamGroup(std::string_view group_name = {}) : name(group_name) {}
 
@@ -87,9 +80,12 @@ class StreamGroup {
   int64_t entries_read = kUnknown;  // counted from the start of the stream
 
   const SortedChunks<PendingEntry, PendingId>& pending() const { return pending_; }
-  const SortedChunks<Cow<StreamConsumer>, ConsumerName>& consumers() const { return consumers_; }
   const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
+  size_t consumer_count() const { return consumers_.size(); }
   const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null if not found
+  const StreamConsumer& OwnerOf(const PendingEntry& entry) const;  // requires !entry.released()
+  // Visits the consumers in the order of their names.
+  void ForEachConsumer(FunctionRef<void(const StreamConsumer&)> visit) const;
   // Visits the pending entries that have a consumer, ordered by delivery time and then by id, until
   // `visit` returns false. Takes logarithmic time for each visit. Entries with an id below `from`
   // may be left out; which of them are depends only on the group's contents.
@@ -118,6 +114,16 @@ class StreamGroup {
   bool Load(ValueSource& in);  // Returns false if the input is malformed.
 
  private:
+  struct ConsumerNumber {
+    uint64_t operator()(const Cow<StreamConsumer>& consumer) const { return consumer->number; }
+  };
+  struct NamedNumber {
+    Cow<std::string> name;
+    uint64_t number = 0;
+  };
+  struct ConsumerName {
+    std::string_view operator()(const NamedNumber& named) const { return *named.name; }
+  };
   // The position of a pending entry in the order of delivery. Released entries come last.
   struct Delivery {
     int64_t ms = 0;
@@ -145,7 +151,8 @@ class StreamGroup {
   SortedChunks<ReleasedEntry, Turn> released_;
   // The pending entries that were delivered earlier than their predecessor in pending_.
   SortedChunks<Delivery, DeliveryItself> run_starts_;
-  SortedChunks<Cow<StreamConsumer>, ConsumerName> consumers_;
+  SortedChunks<Cow<StreamConsumer>, ConsumerNumber> consumers_;
+  SortedChunks<NamedNumber, ConsumerName> numbers_;
 };
 
 }  // namespace kiwi::keyspace

@@ -37,7 +37,7 @@ size_t StreamBody::allocation_count() const {
   size_t count = 2 * stream.leaf_count();
   if (stream.producers() != nullptr) count += stream.producers()->record_count();
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
-    count += 4 + 2 * group->consumers().size() + group->pending().size() / 8;
+    count += 4 + 2 * group->consumer_count() + group->pending().size() / 8;
   });
   return count;
 }

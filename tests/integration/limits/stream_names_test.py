@@ -34,6 +34,24 @@ def test_the_output_limit_of_replicas_applies_while_effects_grow(node, client, r
     follow(reference, node)
     ok(client.command("CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0"))
     client.command("XAUTOCLAIM", "s", "g", LONG, 0, 0, "COUNT", 1000, "JUSTID")
-    assert node.peak_memory() < 300 * MB
+    assert node.peak_bytes() < 300 * MB
     wait_until("the replica has synchronized again",
                lambda: reference.command("XPENDING", "s", "g") == client.command("XPENDING", "s", "g"))
+
+
+def test_a_long_consumer_name_costs_nothing_per_pending_entry(node, client):
+    # Each step would take minutes if it read a name of 16 MB for each entry.
+    first, second = 16 * LONG + "1", 16 * LONG + "2"
+    fill(client)
+    client.command("XREADGROUP", "GROUP", "g", first, "STREAMS", "s", ">")
+    client.command("XAUTOCLAIM", "s", "g", second, 0, 0, "COUNT", ENTRIES // 2, "JUSTID")
+    digest = client.command("DEBUG", "DIGEST")
+    ok(client.command("RAFT.CHECKPOINT"))
+    node.kill()
+    node.start()
+    assert node.command("DEBUG", "DIGEST") == digest
+    assert node.command("XPENDING", "s", "g", "-", "+", 2)[1][:2] == [b"2-0", second.encode()]
+    for call in ("XPENDING", "s", "g", "-", "+", ENTRIES), ("XINFO", "STREAM", "s", "FULL", "COUNT", 0):
+        assert "the reply would exceed" in error_of(node.command(*call))
+    assert node.peak_bytes() < 600 * MB
+    assert node.command("XACK", "s", "g", *range(1, ENTRIES + 1)) == ENTRIES

@@ -56,7 +56,7 @@ TypeCode CodeOf(const Stream& stream, Audience audience) {
   const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
   TypeCode code = has_producers ? TypeCode::kStream5 : TypeCode::kStream2;
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
-    if (!group->consumers().empty()) code = std::max(code, TypeCode::kStream3);
+    if (group->consumer_count() > 0) code = std::max(code, TypeCode::kStream3);
     if (!group->released().empty()) code = TypeCode::kStream5;
   });
   return code;
@@ -83,16 +83,16 @@ void PutGroup(std::string* out, TypeCode code, const StreamGroup& group,
     PutFixed<int64_t>(out, entry.released() ? 0 : access.ToUnixMs(entry.delivered_ms));
     PutLength(out, entry.deliveries);
   });
-  PutLength(out, group.consumers().size());
-  group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
-    PutString(out, *consumer->name);
-    PutFixed(out, access.ToUnixMs(consumer->seen_ms));
+  PutLength(out, group.consumer_count());
+  group.ForEachConsumer([&](const StreamConsumer& consumer) {
+    PutString(out, *consumer.name);
+    PutFixed(out, access.ToUnixMs(consumer.seen_ms));
     if (code >= TypeCode::kStream3) {
-      const bool never = consumer->active_ms == StreamConsumer::kNever;
-      PutFixed(out, never ? StreamConsumer::kNever : access.ToUnixMs(consumer->active_ms));
+      const bool never = consumer.active_ms == StreamConsumer::kNever;
+      PutFixed(out, never ? StreamConsumer::kNever : access.ToUnixMs(consumer.active_ms));
     }
-    PutLength(out, consumer->pending.size());
-    consumer->pending.ForEach([&](const StreamId& id) { PutRawId(out, id); });
+    PutLength(out, consumer.pending.size());
+    consumer.pending.ForEach([&](const StreamId& id) { PutRawId(out, id); });
   });
   if (code != TypeCode::kStream5) return;
   PutLength(out, group.released().size());
