@@ -118,6 +118,7 @@ class SortedChunks {
     items.erase(items.begin() + Signed(place.at));
     --size_;
     Merge(place.chunk);
+    Shrink();
     return taken;
   }
   bool Erase(const Key& key) { return Take(key).has_value(); }  // false if not found
@@ -157,6 +158,7 @@ class SortedChunks {
       UpdateIndex(0);
       taken.UpdateIndex(taken.chunks_.size() - 1);
     }
+    Shrink();
     return taken;
   }
 
@@ -266,6 +268,21 @@ class SortedChunks {
     }
     chunks_.erase(chunks_.begin() + Signed(chunk));
     if constexpr (kHasIndex) index_.erase(index_.begin() + Signed(chunk));
+  }
+
+  // Gives back the capacity of a container that was once much larger, because memory_bytes() does
+  // not count it. A small capacity stays, because pending lists fill and empty all the time.
+  void Shrink() {
+    constexpr size_t kKeptBytesMax = 128;
+    if (chunks_.capacity() > 1 && chunks_.size() * 4 <= chunks_.capacity()) {
+      chunks_.shrink_to_fit();
+      index_.shrink_to_fit();
+    }
+    if (chunks_.size() == 1 && size_ * 4 <= chunks_.front()->capacity() &&
+        chunks_.front()->capacity() * sizeof(T) > kKeptBytesMax) {
+      chunks_.front().Own().shrink_to_fit();
+      UpdateIndex(0);
+    }
   }
 
   // Call after each change to a chunk, since its elements may have moved.

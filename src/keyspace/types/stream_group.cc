@@ -5,11 +5,27 @@
 #include <optional>
 #include <queue>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
+namespace {
+
+// Returns the memory of a name's characters, unless they fit into the std::string itself.
+size_t BytesOfCharacters(std::string_view name) {
+  return name.size() < sizeof(std::string) / 2 ? 0 : AllocationSize(name.size() + 1);
+}
+
+size_t BytesOfConsumer(const StreamConsumer& consumer) {
+  return AllocationSize(Cow<StreamConsumer>::kNodeBytes) +
+         AllocationSize(Cow<std::string>::kNodeBytes) + BytesOfCharacters(*consumer.name) +
+         consumer.pending.memory_bytes();
+}
+
+}  // namespace
+
 const StreamConsumer* StreamGroup::FindConsumer(std::string_view consumer) const {
   const NamedNumber* const named = numbers_.Find(consumer);
   return named == nullptr ? nullptr : &**consumers_.Find(named->number);
@@ -28,7 +44,9 @@ StreamConsumer& StreamGroup::SeeConsumer(std::string_view consumer, int64_t now_
   if (named == nullptr) {
     const uint64_t number = consumers_.empty() ? 0 : consumers_.back()->number + 1;
     named = &numbers_.Insert({Cow(std::string(consumer)), number});
-    consumers_.Insert(Cow(StreamConsumer{.name = named->name, .number = number, .pending = {}}));
+    StreamConsumer added{.name = named->name, .number = number, .pending = {}};
+    consumer_bytes_ += BytesOfConsumer(added);
+    consumers_.Insert(Cow(std::move(added)));
   }
   StreamConsumer& seen = consumers_.Change(named->number)->Own();
   seen.seen_ms = now_ms;
@@ -49,6 +67,7 @@ size_t StreamGroup::RemoveConsumer(std::string_view consumer) {
       pending_.Erase(id);
     });
   }
+  consumer_bytes_ -= BytesOfConsumer(*removed);
   consumers_.Erase(number);
   numbers_.Erase(consumer);
   return removed->pending.size();
@@ -58,13 +77,13 @@ PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer, int64_t
   PendingEntry* entry = pending_.Change(id);
   if (entry == nullptr) {
     UpdateRunStarts(id, std::nullopt, delivered_ms);
-    consumer.pending.Insert(id);
+    AddOwned(consumer, id);
     return pending_.Insert({.id = id, .delivered_ms = delivered_ms, .consumer = consumer.number});
   }
   UpdateRunStarts(id, DeliveryOf(*entry).ms, delivered_ms);
   if (entry->consumer != consumer.number) {
     Disown(*entry);
-    consumer.pending.Insert(id);
+    AddOwned(consumer, id);
     entry->consumer = consumer.number;
   }
   entry->delivered_ms = delivered_ms;
@@ -94,11 +113,20 @@ PendingEntry& StreamGroup::Release(StreamId id) {
   return *entry;
 }
 
+void StreamGroup::AddOwned(StreamConsumer& consumer, StreamId id) {
+  consumer_bytes_ -= consumer.pending.memory_bytes();
+  consumer.pending.Insert(id);
+  consumer_bytes_ += consumer.pending.memory_bytes();
+}
+
 void StreamGroup::Disown(const PendingEntry& entry) {
   if (entry.released()) {
     released_.Erase(entry.delivered_ms);
   } else {
-    consumers_.Change(entry.consumer)->Own().pending.Erase(entry.id);
+    StreamConsumer& owner = consumers_.Change(entry.consumer)->Own();
+    consumer_bytes_ -= owner.pending.memory_bytes();
+    owner.pending.Erase(entry.id);
+    consumer_bytes_ += owner.pending.memory_bytes();
   }
 }
 
@@ -115,11 +143,9 @@ void StreamGroup::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
 }
 
 size_t StreamGroup::memory_bytes() const {
-  constexpr size_t kConsumerBytes = AllocationSize(Cow<StreamConsumer>::kNodeBytes) +
-                                    AllocationSize(Cow<std::string>::kNodeBytes);
-  return AllocationSize(Cow<StreamGroup>::kNodeBytes) + pending_.memory_bytes() +
-         consumers_.memory_bytes() + numbers_.memory_bytes() + consumers_.size() * kConsumerBytes +
-         pending_.size() * sizeof(StreamId) + released_.memory_bytes() + run_starts_.memory_bytes();
+  return AllocationSize(Cow<StreamGroup>::kNodeBytes) + BytesOfCharacters(name) +
+         pending_.memory_bytes() + released_.memory_bytes() + run_starts_.memory_bytes() +
+         consumers_.memory_bytes() + numbers_.memory_bytes() + consumer_bytes_;
 }
 
 // --- the order of delivery ---

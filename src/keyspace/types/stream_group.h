@@ -143,6 +143,7 @@ class StreamGroup {
   // entry is not pending.
   void UpdateRunStarts(StreamId id, std::optional<int64_t> old_ms, std::optional<int64_t> new_ms);
   void FindRunStarts();
+  void AddOwned(StreamConsumer& consumer, StreamId id);
   // Removes the entry's id from its consumer's pending list or from released_, but not from
   // pending_.
   void Disown(const PendingEntry& entry);
@@ -153,6 +154,7 @@ class StreamGroup {
   SortedChunks<Delivery, DeliveryItself> run_starts_;
   SortedChunks<Cow<StreamConsumer>, ConsumerNumber> consumers_;
   SortedChunks<NamedNumber, ConsumerName> numbers_;
+  size_t consumer_bytes_ = 0;  // Memory of the consumers, with their names and pending ids.
 };
 
 }  // namespace kiwi::keyspace

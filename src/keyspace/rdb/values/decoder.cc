@@ -247,12 +247,11 @@ constexpr uint64_t kElementOverheadBytes = 96;
 // Computes an upper bound on a value's memory by adding up its parts.
 class SizeEstimator final : public ValueVisitor {
  public:
-  SizeEstimator(ValueKind kind, size_t input_bytes) : kind_(kind), unread_bytes_(input_bytes) {}
+  explicit SizeEstimator(ValueKind kind) : kind_(kind) {}
 
   bool ConsumeString(Input& in, std::string* /*out*/) override {
     if (!in.SkipString(&string_bytes_)) return false;
     bytes_ += string_bytes_ + kElementOverheadBytes;
-    unread_bytes_ = in.rest().size();
     return true;
   }
 
@@ -268,19 +267,35 @@ class SizeEstimator final : public ValueVisitor {
     return true;
   }
 
-  // Estimates the rest of a stream (groups and producers) from its encoded size, and returns false
-  // to stop the parser there.
-  bool OnMetadata(const StreamMetadata& /*metadata*/) override {
-    constexpr uint64_t kGroupGrowthMax = 32;
-    bytes_ += unread_bytes_ * kGroupGrowthMax;
-    return false;
+  // The names of the following parts of a stream have been counted by ConsumeString.
+  bool OnGroup(std::string_view /*name*/, EntryId /*last_id*/,
+               std::optional<uint64_t> /*entries_read*/) override {
+    return Add(kNamedPartBytes);
   }
+  bool OnConsumer(std::string_view /*name*/, int64_t /*seen_ms*/, int64_t /*active_ms*/) override {
+    return Add(kNamedPartBytes / 2);
+  }
+  bool OnPending(EntryId /*id*/, int64_t /*delivered_ms*/, uint64_t /*deliveries*/) override {
+    return Add(kPendingBytes);
+  }
+  bool OnProducerRecord(std::string_view /*producer*/, std::string_view /*message*/,
+                        EntryId /*id*/) override {
+    return Add(kNamedPartBytes / 2);  // Each record may have a producer of its own.
+  }
+  bool OnMetadata(const StreamMetadata& /*metadata*/) override { return Add(kNamedPartBytes); }
 
   uint64_t bytes() const { return bytes_; }
 
  private:
+  static constexpr uint64_t kNamedPartBytes = 1024;
+  static constexpr uint64_t kPendingBytes = 256;
+
+  bool Add(uint64_t bytes) {
+    bytes_ += bytes;
+    return true;
+  }
+
   const ValueKind kind_;
-  uint64_t unread_bytes_;
   uint64_t string_bytes_ = 0;
   uint64_t bytes_ = kElementOverheadBytes;
 };
@@ -326,7 +341,7 @@ uint64_t RestoredBytesMax(std::string_view payload) {
   Input in(payload);
   const Layout* const layout = ReadLayout(in);
   if (layout == nullptr) return kElementOverheadBytes;
-  SizeEstimator estimator(layout->kind, in.rest().size());
+  SizeEstimator estimator(layout->kind);
   ParseValue(*layout, in, estimator);  // A damaged value is measured up to the error.
   return estimator.bytes();
 }
