@@ -325,6 +325,7 @@ ReplyWriter Applier::DiscardedReply() {
   discarded_replies_.clear();
   ReplyWriter reply(&discarded_replies_, 2);
   reply.set_limit(kMaxBytesAtOnce);
+  reply.DiscardAfter(kMaxBytesAtOnce);
   return reply;
 }
 
@@ -524,6 +525,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
   const size_t begin = replies.size();
   const size_t parts = batch.outcome.deferred.parts();
   ReplyWriter reply(&replies, request.resp_version);
+  if (request.suppressed || session.exceeded_limit() != ClientLimit::kNone) [[unlikely]]
+    reply.DiscardAfter(begin + kMaxBytesAtOnce);
   switch (request.state) {
     case RequestState::kAnswered:
       batch.AppendEarlyReply(request);

@@ -265,12 +265,14 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
                                          : reads_->Run(batch, call, access, deferred, reply);
     }
 
-    if (session.CheckReplyBytes(reply.buffer().size() - begin)) return true;
-    // The reply is too large, so the client will be disconnected. The remaining writes must still
-    // run, because they run on the other nodes.
+    const bool fits = session.CheckReplyBytes(reply.buffer().size() - begin);
+    if (fits && !reply.discards()) return true;
+    // The reply is unwanted, or so large that the client will be disconnected. The remaining writes
+    // must still run, because they run on the other nodes.
     batch.outcome.deferred.TakeBack(parts);
     reply.buffer().resize(begin);
-    return queue.has_write();
+    reply.DiscardAfter(begin + kMaxBytesAtOnce);
+    return fits || queue.has_write();
   });
 }
 

@@ -131,7 +131,8 @@ ReplyBound::ReplyBound(resp::ReplyWriter& reply, DeferredReply* deferred)
       before_(Bytes()) {}
 
 size_t ReplyBound::Bytes() const {
-  return reply_.buffer().size() + (deferred_ == nullptr ? 0 : deferred_->bytes());
+  return reply_.buffer().size() + reply_.discarded_bytes() +
+         (deferred_ == nullptr ? 0 : deferred_->bytes());
 }
 
 bool ReplyBound::Admits(uint64_t bulks) {

@@ -29,19 +29,34 @@ inline char* PutHeader(char* out, char type, int64_t value) {
 
 }  // namespace
 
-void ReplyWriter::Header(char type, int64_t value) {
-  char buffer[kHeaderChars];
-  const char* end = PutHeader(buffer, type, value);
-  out_->append(buffer, static_cast<size_t>(end - buffer));
+inline bool ReplyWriter::Discard(size_t bytes) {
+  if (out_->size() <= kept_bytes_) [[likely]]
+    return false;
+  discarded_bytes_ += bytes;
+  return true;
 }
 
-void ReplyWriter::Simple(std::string_view text) {
-  out_->push_back('+');
+inline void ReplyWriter::Append(std::string_view bytes) {
+  if (!Discard(bytes.size())) out_->append(bytes);
+}
+
+void ReplyWriter::Line(char type, std::string_view text) {
+  if (Discard(1 + text.size() + 2)) return;
+  out_->push_back(type);
   out_->append(text);
   out_->append("\r\n", 2);
 }
 
+void ReplyWriter::Header(char type, int64_t value) {
+  char buffer[kHeaderChars];
+  const char* end = PutHeader(buffer, type, value);
+  Append({buffer, static_cast<size_t>(end - buffer)});
+}
+
+void ReplyWriter::Simple(std::string_view text) { Line('+', text); }
+
 void ReplyWriter::Error(std::string_view text) {
+  if (Discard(1 + text.size() + 2)) return;
   out_->push_back('-');
   const size_t begin = out_->size();
   out_->append(text);
@@ -61,7 +76,10 @@ void ReplyWriter::Bulk(std::string_view bytes) {
     end = std::copy(bytes.begin(), bytes.end(), end);
     *end++ = '\r';
     *end++ = '\n';
-    out_->append(buffer, static_cast<size_t>(end - buffer));
+    return Append({buffer, static_cast<size_t>(end - buffer)});
+  }
+  if (out_->size() + bytes.size() > kept_bytes_) [[unlikely]] {
+    discarded_bytes_ += static_cast<size_t>(end - buffer) + bytes.size() + 2;
     return;
   }
   out_->append(buffer, static_cast<size_t>(end - buffer));
@@ -75,9 +93,9 @@ void ReplyWriter::BulkInteger(int64_t value) {
   Bulk({digits, static_cast<size_t>(end - digits)});
 }
 
-void ReplyWriter::Null() { out_->append(resp3_ ? "_\r\n" : "$-1\r\n"); }
+void ReplyWriter::Null() { Append(resp3_ ? "_\r\n" : "$-1\r\n"); }
 
-void ReplyWriter::NullArray() { out_->append(resp3_ ? "_\r\n" : "*-1\r\n"); }
+void ReplyWriter::NullArray() { Append(resp3_ ? "_\r\n" : "*-1\r\n"); }
 
 void ReplyWriter::Array(size_t n) { Header('*', static_cast<int64_t>(n)); }
 
@@ -98,29 +116,26 @@ void ReplyWriter::Double(double value) {
 
 void ReplyWriter::Bool(bool value) {
   if (resp3_) {
-    out_->append(value ? "#t\r\n" : "#f\r\n");
+    Append(value ? "#t\r\n" : "#f\r\n");
   } else {
-    out_->append(value ? ":1\r\n" : ":0\r\n");
+    Append(value ? ":1\r\n" : ":0\r\n");
   }
 }
 
 void ReplyWriter::DoubleText(std::string_view digits) {
   if (!resp3_) return Bulk(digits);
-  out_->push_back(',');
-  out_->append(digits);
-  out_->append("\r\n", 2);
+  Line(',', digits);
 }
 
 void ReplyWriter::BigNumber(std::string_view digits) {
   if (!resp3_) return Bulk(digits);
-  out_->push_back('(');
-  out_->append(digits);
-  out_->append("\r\n", 2);
+  Line('(', digits);
 }
 
 void ReplyWriter::Verbatim(std::string_view text, std::string_view format) {
   if (!resp3_) return Bulk(text);
   Header('=', static_cast<int64_t>(format.size() + 1 + text.size()));
+  if (Discard(format.size() + 1 + text.size() + 2)) return;
   out_->append(format);
   out_->push_back(':');
   out_->append(text);

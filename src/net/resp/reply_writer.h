@@ -3,6 +3,7 @@
 // follow.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -28,6 +29,13 @@ class ReplyWriter {
       overflowed_ = true;
     return !overflowed_;
   }
+
+  // Declares that nobody will read the reply if the buffer grows beyond `bytes`. Values past that
+  // size are then counted instead of stored. Unlike set_limit, this does not change what a handler
+  // does. An error that begins within that size is always stored.
+  void DiscardAfter(size_t bytes) { kept_bytes_ = bytes; }
+  bool discards() const { return kept_bytes_ != SIZE_MAX; }
+  size_t discarded_bytes() const { return discarded_bytes_; }
 
   void Simple(std::string_view text);  // +OK
   void Ok() { out_->append("+OK\r\n"); }
@@ -59,11 +67,17 @@ class ReplyWriter {
 
  private:
   void Header(char type, int64_t value);
+  void Append(std::string_view bytes);
+  void Line(char type, std::string_view text);
+  // Returns true, and counts a value of `bytes` as discarded, if the buffer is beyond kept_bytes_.
+  bool Discard(size_t bytes);
 
   std::string* out_;
   bool resp3_;
   bool overflowed_ = false;
   size_t limit_bytes_ = SIZE_MAX;
+  size_t kept_bytes_ = SIZE_MAX;
+  size_t discarded_bytes_ = 0;
 };
 
 }  // namespace kiwi::resp
