@@ -96,8 +96,8 @@ void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const Logged
   ctx.reply.buffer().append(rest);
 }
 
-// Runs a call inside ONCE. No part of its reply is deferred, because every node needs the whole
-// reply for the receipt.
+// Runs a call inside ONCE. No part of its reply is deferred, because the size of the reply decides
+// whether the receipt stores it.
 void CallNested(Context& ctx, const InnerCall& call, resp::ReplyWriter& reply) {
   CallHandler(ctx.keyspace, call.command,
               {.args = call.args,
@@ -139,8 +139,14 @@ void RunOnce(Context& ctx) {
   std::string& replies = ctx.reply.buffer();
   const size_t begin = replies.size();
   resp::ReplyWriter reply(&replies, logged.resp_version);
+  if (ctx.reply.discards()) reply.DiscardAfter(begin + kReceiptReplyBytesMax);
   CallNested(ctx, *inner, reply);
-  if (runs) StoreReceipt(ctx, logged.fingerprint, std::string_view(replies).substr(begin));
+  const std::string_view text = std::string_view(replies).substr(begin);
+  // An error is complete even if the handler wrote a long reply first, and then took it back.
+  // Taking a reply back does not reset discarded_bytes, so a handler may replace its reply only
+  // with an error. Any other replacement would be stored only by the node that discards nothing.
+  const bool complete = reply.discarded_bytes() == 0 || text.starts_with('-');
+  if (runs) StoreReceipt(ctx, logged.fingerprint, complete ? text : std::string_view());
 }
 
 constexpr KeySpec kOnceKeys[] = {

@@ -109,6 +109,21 @@ def test_a_large_reply_is_sent_but_not_kept(client):
     assert client.command("LLEN", "list") == 1
 
 
+def test_only_the_node_of_the_client_builds_a_large_reply(cluster):
+    client = cluster.leader().client()
+    client.command("HSET", "h", "f", b"x" * 1_000_000)
+    calls = [("HGETEX", "h", "FIELDS", 120, *["f"] * 120),
+             ("EVAL", "local t, s = {}, {ok = string.rep('x', 1e6)} for i = 1, 50 do t[i] = s end return t", 1, "h")]
+    peaks = [follower.peak_bytes() for follower in cluster.followers()]
+    assert [len(client.command(*once(f"r{i}", *call))) for i, call in enumerate(calls)] == [120, 50]
+    # All nodes agree on which replies are kept.
+    for size in range((64 << 10) - 12, (64 << 10) - 8):
+        client.pipeline([("SET", "k", "x" * size), once(f"edge{size}", "GETDEL", "k")])
+    wait_equal(cluster.servers)
+    for follower, peak in zip(cluster.followers(), peaks):
+        assert follower.peak_bytes() < peak + (40 << 20)
+
+
 def test_a_receipt_answers_only_its_own_request(node, client):
     call = once("r", "INCRBY", "n", 5)
     assert client.command(*call) == 5
