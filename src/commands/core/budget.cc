@@ -227,6 +227,10 @@ Cost CostOfDatabases(const Command&, Args, const Db& db) {
 }
 
 Cost CostOfRepeatedKeys(const Command& command, Args args, const Db& db) {
+  return {.work = CostOfRepeatedCopies(command, args, db).work};
+}
+
+Cost CostOfRepeatedCopies(const Command& command, Args args, const Db& db) {
   constexpr int64_t kFreeReads = 2;
   std::vector<int> positions;
   if (!CommandTable::KeyPositions(command, args, &positions)) return {};
@@ -235,7 +239,10 @@ Cost CostOfRepeatedKeys(const Command& command, Args args, const Db& db) {
   for (const int i : positions) ++reads[db.FindNoTouch(args[static_cast<size_t>(i)])];
   Cost cost;
   for (const auto& [object, count] : reads) {
-    if (count > kFreeReads) cost.work += (count - kFreeReads) * CostOfValue(object).work;
+    if (count <= kFreeReads) continue;
+    const Cost once = CostOfValue(object);
+    cost.work += (count - kFreeReads) * once.work;
+    cost.growth += (count - kFreeReads) * once.growth;
   }
   return cost;
 }

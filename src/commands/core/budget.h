@@ -113,6 +113,8 @@ Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 // Returns the cost of rereading keys that appear several times in the arguments. The first two
 // reads of each key are free.
 Cost CostOfRepeatedKeys(const Command& command, Args args, const keyspace::Db& db);
+// Like CostOfRepeatedKeys, but also charges for holding a copy of the value for each further read.
+Cost CostOfRepeatedCopies(const Command& command, Args args, const keyspace::Db& db);
 // Returns the cost of growing the string at key args[1] to at least `end` bytes.
 Cost CostOfStringTo(uint64_t end, Args args, const keyspace::Db& db);
 

@@ -10,6 +10,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 namespace {
@@ -369,6 +370,38 @@ void Xclaim(Context& ctx) {
     NoteClaimed(ctx, group, seen, claimed, gone);
   });
   ReplyClaimed(ctx, *stream, claimed, claim.only_ids);
+}
+
+// Returns the cost of the copies of entries that XCLAIM returns more than once, because the call
+// repeats their ids.
+Cost ExcessOfClaim(const Command& /*command*/, Args args, const keyspace::Db& db) {
+  if (db.access().feature_level < keyspace::kCheckedBoundsLevel) return {};
+  const Object* const object = db.FindNoTouch(args[1]);
+  if (object == nullptr || object->type() != Type::kStream) return {};
+  std::vector<StreamId> ids;
+  ArgParser parser(args, 5);
+  for (StreamId id; parser.More() && ParseStreamId(parser.Peek(), &id); parser.Next()) {
+    ids.push_back(id);
+  }
+  for (; parser.More(); parser.Next()) {
+    if (parser.Eat("justid")) return {};
+  }
+  std::ranges::sort(ids);
+  StreamLookup entries(StreamOf(*object));
+  Cost cost;
+  for (auto first = ids.begin(); first != ids.end();) {
+    const StreamId id = *first;
+    const auto end = std::upper_bound(first, ids.end(), id);
+    const int64_t copies = end - first - 1;
+    first = end;
+    const StreamEntry* const entry = copies > 0 ? entries.Find(id) : nullptr;
+    if (entry == nullptr) continue;
+    entry->ForEach([&](std::string_view field, std::string_view value) {
+      cost.work += copies * (kElementWork / 5 + CopyWork(field.size() + value.size()));
+      cost.growth += copies * ElementGrowth(field.size() + value.size());
+    });
+  }
+  return cost;
 }
 
 bool ParseAutoclaim(Context& ctx, StreamId* start, int64_t* count, ClaimArgs* claim) {
@@ -785,7 +818,11 @@ constexpr CommandSpec kStreamGroupCommands[] = {
          {"key group consumer min-idle-time id... [IDLE milliseconds] [TIME "
           "unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]",
           "5.0.0", "O(log(N)) for each id", "Transfers pending entries to another consumer."},
-         {.tips = kAnyReply, .events = {'t'}, .effect = effects::AsNoted, .cost = NoCost}),
+         {.tips = kAnyReply,
+          .events = {'t'},
+          .effect = effects::AsNoted,
+          .cost = NoCost,
+          .excess = ExcessOfClaim}),
     Spec("xautoclaim", Xautoclaim, -6, kWrite | kFast, kDeletesFromKey,
          {"key group consumer min-idle-time start-id [COUNT count] [JUSTID]", "6.2.0",
           "O(M*log(N)) where M is the number of entries looked at",

@@ -471,6 +471,20 @@ void Read(Context& ctx) {
   }
 }
 
+// Returns the cost of the replies for keys that XREADGROUP names again and again, and of looking up
+// or storing its names in every stream but the first.
+Cost ExcessOfGroupRead(const Command& command, Args args, const Db& db) {
+  if (db.access().feature_level < keyspace::kCheckedBoundsLevel)
+    return CostOfRepeatedKeys(command, args, db);
+  const ReadArgs read = ParseRead(args, /*grouped=*/true);
+  if (read.keys.size() < 2) return {};
+  const auto further = static_cast<int64_t>(read.keys.size() - 1);
+  Cost cost = CostOfRepeatedCopies(command, args, db);
+  cost.work += further * 2 * CopyWork(read.group.size() + read.consumer.size());
+  cost.growth += further * static_cast<int64_t>(read.consumer.size());
+  return cost;
+}
+
 // Blocking::servable for XREAD: one new entry serves all waiting clients.
 size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
@@ -590,7 +604,7 @@ constexpr CommandSpec kStreamReadCommands[] = {
           .events = {'t'},
           .effect = effects::AsNoted,
           .cost = MeteredCost,
-          .excess = CostOfRepeatedKeys}),
+          .excess = ExcessOfGroupRead}),
 };
 
 }  // namespace

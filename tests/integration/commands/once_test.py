@@ -124,6 +124,19 @@ def test_only_the_node_of_the_client_builds_a_large_reply(cluster):
         assert follower.peak_bytes() < peak + (40 << 20)
 
 
+def test_repeated_values_in_a_reply_count_as_growth(client):
+    value = b"x" * 1_000_000
+    client.pipeline([("XADD", "s", 1, "f", value), ("XGROUP", "CREATE", "s", "g", 0), ("SET", "v1", value),
+                     ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"), ("RPUSH", "l", 1),
+                     ("CONFIG", "SET", "storage.apply-growth-limit", "8mb")])
+    for count in 4, 20:
+        for i, call in enumerate([("XCLAIM", "s", "g", "c", 0, *[1] * count), ("SORT", "l", *["GET", "v*"] * count),
+                                  ("XREADGROUP", "GROUP", "g", "c", "STREAMS", *["s"] * count, *[0] * count)]):
+            reply = client.command(*once(f"r{count}:{i}", *call))
+            assert len(reply) == 4 if count == 4 else "apply-growth-limit" in error_of(reply)
+    assert len(client.command("XCLAIM", "s", "g", "c", 0, *[1] * 20, "JUSTID")) == 20
+
+
 def test_a_receipt_answers_only_its_own_request(node, client):
     call = once("r", "INCRBY", "n", 5)
     assert client.command(*call) == 5
