@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "keyspace/impl.h"
+#include "keyspace/starvation_guard.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -42,7 +43,7 @@ BodyCursor::~BodyCursor() {
 void BodyCursor::Held(FunctionRef<void()> run) {
   for (bool done = false; !done;) {
     const int home = body_.home();
-    const StripeLock lock(keyspace_, StripeSet::Of(home), LockMode::kShared);
+    const StripeLock lock = StarvationGuard::LockShared(keyspace_, home);
     done = body_.home() == home;
     if (done) run();
   }

@@ -22,6 +22,7 @@
 #include "keyspace/checkpoint_loader.h"
 #include "keyspace/db_stripe.h"
 #include "keyspace/impl.h"
+#include "keyspace/starvation_guard.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
@@ -63,6 +64,7 @@ class CheckpointWriter final : public ObjectSaver {
   bool falls_behind() const {
     return waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max / 4;
   }
+  const StarvationGuard& starvation() const { return starvation_; }
   bool running() const { return active_.load(std::memory_order_acquire); }
   uint64_t pages_written() const { return pages_written_.load(std::memory_order_relaxed); }
   uint64_t bytes_written() const { return bytes_written_.load(std::memory_order_relaxed); }
@@ -123,6 +125,7 @@ class CheckpointWriter final : public ObjectSaver {
   std::atomic<uint64_t> pages_written_{0};
   std::atomic<uint64_t> bytes_written_{0};
   std::atomic<uint64_t> bytes_saved_{0};  // before compression
+  StarvationGuard starvation_;
 
   // The frozen state. Begin sets it with all stripes locked, and it is constant while the
   // checkpoint is active.
@@ -312,7 +315,7 @@ void CheckpointWriter::SaveLeaf(PageHead place, Leaf& leaf) {
 Status CheckpointWriter::Run(const CheckpointPace& pace) {
   KIWI_CHECK(running(), "Begin comes first");
   pace_ = pace;
-  const Status status = Write();
+  const Status status = starvation_.Protect([this] { return Write(); });
   active_.store(false, std::memory_order_release);
   // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for
   // that call to return. Otherwise the value being saved could stay in the queue and end up in the
@@ -378,7 +381,7 @@ Status CheckpointWriter::WriteStripe(uint32_t database, int stripe) {
   uint64_t from = 0;  // the first hash of the next leaf
   while (slot < kSlotsPerStripe) {
     {
-      const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
+      const StripeLock lock = StarvationGuard::LockShared(keyspace_, stripe);
       const DbStripe* const keys = databases_[database]->stripes[static_cast<size_t>(stripe)].get();
       if (keys == nullptr) return {};
       const size_t bytes_max = walked_bytes() + kBytesPerHold;
@@ -687,6 +690,8 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
 }
 
 bool Checkpointer::FallsBehind() const { return impl_->serving->falls_behind(); }
+
+void Checkpointer::GiveWay() const { impl_->serving->starvation().GiveWay(); }
 
 Checkpointer::Progress Checkpointer::progress() const {
   MutexLock lock(impl_->mu);

@@ -65,6 +65,9 @@ class Checkpointer {
   // a write may soon wait for the disk. A thread that must not block should then let another thread
   // apply. Cheap. Must not run concurrently with TakeOver.
   bool FallsBehind() const;
+  // Sleeps if the running checkpoint is starving for stripe locks (see StarvationGuard). Call this
+  // between writes, with no stripe held. Must not run concurrently with TakeOver.
+  void GiveWay() const;
 
   // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s
   // files. The `load` callback may fill `next`. All old keys are freed before it is called, so old

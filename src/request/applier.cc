@@ -488,6 +488,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
 void Applier::EndRecord(Batch* cause) {
   keyspace_->TellRecordApplied();
   ServeBlocked(cause);
+  if (may_block_ == MayBlock::kYes) checkpointer_->GiveWay();
 }
 
 void Applier::ServeBlocked(Batch* cause) {
