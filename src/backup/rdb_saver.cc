@@ -64,7 +64,8 @@ config::Rows SaveRows(SaveOptions& o) {
       EnumSet("storage.shutdown-on-sigterm", &o.on_sigterm, "default", kAtSignal,
               kRedis | kMutable | kRestricted,
               "Whether SIGTERM writes the RDB file first: save, nosave, or by default only if the "
-              "option save is set. A leader always hands over, and a shutdown is never refused."),
+              "option save is set. nosave and now skip the last checkpoint. A leader always hands "
+              "over, and a shutdown is never refused."),
   };
 }
 

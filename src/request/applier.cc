@@ -1,6 +1,7 @@
 #include "request/applier.h"
 
 #include <algorithm>
+#include <optional>
 
 #include "base/clock.h"
 #include "base/fields.h"
@@ -17,6 +18,7 @@
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
+#include "raft/node/replay_cost.h"
 #include "request/batch.h"
 #include "request/batch_runner.h"
 #include "request/blocking.h"
@@ -580,9 +582,10 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
+  const bool fast = IsFast(call.command, call.args);
   // A net loop must not read a large value, so hand over to a thread that may block. The value may
   // have grown since the read was attached to the pass.
-  if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
+  if (may_block_ == MayBlock::kNo && !fast &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;
   }
@@ -590,6 +593,8 @@ bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Reque
                         LockMode::kShared, may_block_);
   if (!lock.held()) return false;
   const HoldingStripes holding;
+  std::optional<raft::ReplayTimer::Exclusion> not_replayed;
+  if (!fast) not_replayed.emplace();  // Timing a fast read would cost as much as running it.
   if (call.command.Is(commands::kScript)) {
     path_->scripts.RunInPlace(batch, request, call, position.access, reply);
   } else {

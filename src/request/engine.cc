@@ -148,13 +148,18 @@ Status Engine::ResealUsers() {
                               : Status();
 }
 
-Engine::~Engine() {
-  if (node_) node_->Stop();
+void Engine::Close() {
+  if (node_) node_->Close();
   StopScrubber();
   if (node_ && node_->stopped_clean() && disk_->log_on_disk()) {
     PersistLossMark();
     disk_->MarkCleanShutdown();
   }
+}
+
+Engine::~Engine() {
+  if (node_) node_->Stop();
+  Close();
   if (applier_) applier_->watch().Stop();
   node_.reset();
   applier_.reset();

@@ -38,6 +38,10 @@ class Engine {
   static Result<std::unique_ptr<Engine>> Open(const datadir::DataDirOptions& options, Clock* clock);
   ~Engine();  // Stops the node.
 
+  // Closes the node, stops the scrubber, and records a clean shutdown if the log is synced.
+  // Idempotent. Must not run concurrently with PersistLossMark.
+  void Close();
+
   datadir::DataDir& disk() { return *disk_; }
   const datadir::DataDir& disk() const { return *disk_; }
   keyspace::Keyspace& keyspace() { return *keyspace_; }

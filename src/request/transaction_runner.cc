@@ -2,14 +2,17 @@
 
 #include <algorithm>
 #include <memory>
+#include <optional>
 #include <utility>
 #include <vector>
 
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "keyspace/slot_states.h"
+#include "raft/node/replay_cost.h"
 #include "request/admission.h"
 #include "request/apply_watch.h"
+#include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
 #include "request/transaction_steps.h"
@@ -261,6 +264,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
       scope.Finish(queued.is_write() ? access.log_index : 0);
     } else {
       const ApplyWatch::Suspension not_logged;
+      std::optional<raft::ReplayTimer::Exclusion> not_replayed;
+      if (!IsFast(call.command, call.args)) not_replayed.emplace();
       call.command.Is(commands::kScript) ? scripts_->RunInPlace(batch, exec, call, access, reply)
                                          : reads_->Run(batch, call, access, deferred, reply);
     }

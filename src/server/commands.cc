@@ -178,15 +178,13 @@ void Shutdown(Context& ctx) {
   if (save > 0 || (nosave == 0 && saver.has_save_points())) {
     const scheduler::WorkerPool::LongWait wait;
     saved = saver.Save();
-  } else if (nosave == 0 && now == 0) {
-    saved = ctx.server->path->node.applier().WaitCheckpoint();  // Shortens the next start.
   }
   if (!saved.ok() && force == 0) {
     return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
                            std::string(saved.message()));
   }
   saver.SkipSaveAtSignal();
-  ctx.server->components->hooks.request_shutdown();
+  ctx.server->components->hooks.request_shutdown(/*hurried=*/nosave > 0 || now > 0);
   ctx.session->CloseAfterReply();  // As in Redis, a successful SHUTDOWN sends no reply.
 }
 

@@ -47,7 +47,7 @@ namespace kiwi::server {
 // Callbacks to the process that hosts a server. request_shutdown and request_restart may be called
 // from any thread, so they must not block.
 struct ProcessHooks {
-  std::function<void()> request_shutdown;
+  std::function<void(bool hurried)> request_shutdown;  // `hurried` skips the last checkpoint.
   std::function<void()> request_restart;
   // Server::Start calls this just before it binds the metrics port and accepts clients. May block.
   std::function<Status()> before_clients = [] { return Status(); };

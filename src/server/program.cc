@@ -63,7 +63,7 @@ class ExitDeadline {
     }
   }
   // Sets the exit code of a forced exit to 0. Call this once the Raft log has been closed cleanly,
-  // because the rest of the shutdown only frees memory.
+  // because nothing is lost if the rest of the shutdown is cut short.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
@@ -110,6 +110,20 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates,
     KIWI_LOG(kInfo, "ignored a signal that does not stop the server signal={} from_pid={}",
              received, info.si_pid);
   }
+}
+
+// Returns true if another SIGTERM or SIGINT has arrived during the shutdown.
+bool StopSignalPending() {
+  sigset_t pending;
+  sigpending(&pending);
+  return sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1;
+}
+
+// Returns true if the options make this signal act like SHUTDOWN NOW or SHUTDOWN NOSAVE.
+bool IsHurried(int signal, const backup::SaveOptions& options) {
+  return std::ranges::any_of(
+      signal == SIGINT ? options.on_sigint : options.on_sigterm,
+      [](const std::string& word) { return word == "now" || word == "nosave"; });
 }
 
 // Reads the configuration as a restart would. Returns an error if the restart would fail, or would
@@ -277,8 +291,13 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
     membership::WarnIfNotListening(*options.cluster, options.acceptor.listener.bind, &resolver);
 
   ExitDeadline deadline;
+  std::atomic<bool> hurried{false};
   Server server(options, std::move(*engine), &config, &clock,
-                {.request_shutdown = [] { kill(getpid(), SIGTERM); },
+                {.request_shutdown =
+                     [&hurried](bool now) {
+                       if (now) hurried = true;
+                       kill(getpid(), SIGTERM);
+                     },
                  .request_restart = [] { kill(getpid(), SIGUSR1); },
                  .before_clients =
                      [&] {
@@ -314,6 +333,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   server.Stop();
   if (received == SIGUSR1) return kRestart;
   if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
+  if (IsHurried(received, config.Read(backup::SaveRows))) hurried = true;
+  server.WriteLastCheckpoint([&hurried] { return hurried || StopSignalPending(); });
   parts.engine->LeaveMemory();
   KIWI_LOG(kInfo, "stopped");
   FlushLog();

@@ -16,6 +16,8 @@ namespace {
 
 constexpr int64_t kCheckInPatienceNs = 3'000'000'000;
 constexpr int64_t kRedirectNsMax = 1'000'000'000;
+// The part of the shutdown timeout that is left for removing an unfinished checkpoint and exiting.
+constexpr int64_t kExitingMs = 1000;
 constexpr std::chrono::milliseconds kQuietPeriod{100};
 
 bool HasOtherVoters(Components& parts) {
@@ -65,7 +67,10 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
   FollowUsers();
 }
 
-Server::~Server() { Stop(); }
+Server::~Server() {
+  Stop();
+  parts_.engine->node().Stop();
+}
 
 void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
@@ -210,14 +215,22 @@ void Server::Stop() {
   parts_.membership.health.Stop();
   parts_.conditions.Stop();
   if (parts_.cluster) parts_.cluster->Stop();
-  // Stopping the Raft node fails all remaining requests, which would otherwise never be answered.
-  parts_.engine->node().Stop();
+  // Closing the Raft node fails all remaining requests, which would otherwise never be answered.
+  parts_.engine->node().Close();
   parts_.engine->StopScrubber();
   parts_.backups.saver.Stop();
   parts_.workers.Stop();
   parts_.loops.Stop();
   parts_.audit.Close();
   parts_.span_exporter.Stop();
+}
+
+// Clients and peers are disconnected by now, so none of them waits for this node. The clean
+// shutdown is recorded first, so that a supervisor may kill the process at any time.
+void Server::WriteLastCheckpoint(FunctionRef<bool()> hurried) {
+  parts_.engine->Close();
+  const int64_t left_ms = (stop_deadline_ns_.value_or(0) - parts_.clock->MonotonicNs()) / kNsPerMs;
+  parts_.engine->node().StopWithCheckpoint(left_ms + kClosingMs - kExitingMs, hurried);
 }
 
 }  // namespace kiwi::server

@@ -7,6 +7,7 @@
 #include <memory>
 #include <optional>
 
+#include "base/function_ref.h"
 #include "config/config.h"
 #include "server/components.h"
 
@@ -39,8 +40,12 @@ class Server {
   // Begins the shutdown: the node stops being ready, and hands over the leadership. Idempotent.
   void StepDown();
   // Calls StepDown. Then refuses new requests, lets running ones finish until kClosingMs before the
-  // shutdown timeout, and joins all threads. Idempotent. The destructor calls it.
+  // shutdown timeout, closes the log, and joins all threads but that of the checkpoints.
+  // Idempotent. The destructor calls it.
   void Stop();
+  // Call after Stop. Writes a checkpoint if that is quicker than the replay at the next start.
+  // Gives up shortly before the shutdown timeout, or as soon as `hurried` returns true.
+  void WriteLastCheckpoint(FunctionRef<bool()> hurried);
 
   void SetShutdownTimeout(int64_t ms) { shutdown_timeout_ms_ = ms; }
   int64_t shutdown_timeout_ms() const { return shutdown_timeout_ms_; }

@@ -197,7 +197,8 @@ config::Rows ServiceRows(ServiceOptions& o) {
   return {
       Int("runtime.shutdown-timeout", &o.shutdown_timeout_s, "10", 0, kIntMax, kRedis | kMutable,
           "Maximum duration of a shutdown in seconds, at least 3. The server finishes running "
-          "requests first, and keeps the last 3 seconds for closing the log."),
+          "requests first, and keeps the last 3 seconds for closing the log. It then uses the time "
+          "that is left for a checkpoint, if that is quicker than a replay of the log."),
       Bool("runtime.daemonize", &o.daemonize, "no", kRedis,
            "Continue in the background once the server is ready, unless systemd supervises it. "
            "Without a logfile, the log is then discarded."),

@@ -12,6 +12,7 @@
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/entry_trace.h"
+#include "raft/node/replay_cost.h"
 
 namespace kiwi::raft {
 namespace {
@@ -137,6 +138,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   parts_.proposer->OnApplied(entry.term);
   ++since_checkpoint_.entries;
   since_checkpoint_.bytes += entry.bytes().size();
+  parts_.checkpoints->AddReplayNs(LogReadNs(entry.bytes().size()));
   return true;
 }
 
@@ -147,6 +149,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
   Status status = ReadEnvelope(&bytes, &envelope);
   if (status.ok()) status = CheckFeatureLevel(envelope.feature_level, options_.feature_level);
   const uint64_t start = Ticks::Now();
+  const ReplayTimer timer(start);
   if (status.ok()) {
     // An entry without a timestamp leaves the clock unchanged.
     if (envelope.time != EntryTime()) parts_.entry_clock->Observe(envelope.time);
@@ -156,8 +159,10 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
     if (committed.own) proposals = committed.own->proposals;
     status = parts_.machine->Apply(entry, proposals, may_block);
     mid_entry_ = status.code() == StatusCode::kBusy;
-    if (mid_entry_) return false;
   }
+  const uint64_t end = Ticks::Now();
+  parts_.checkpoints->AddReplayNs(timer.Stop(end));
+  if (mid_entry_) return false;
   if (!status.ok()) {
     KIWI_LOG(kError,
              "cannot apply a committed entry, stopping this node before its data diverge "
@@ -165,7 +170,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
              entry.index, status.ToString());
     KIWI_CHECK(false, "a committed entry cannot be applied by this build: refusing to diverge");
   }
-  apply_times_.Record(Ticks::ToNs(start, Ticks::Now()));
+  apply_times_.Record(Ticks::ToNs(start, end));
   if (!envelope.traces.empty()) [[unlikely]] {
     LogApplied(envelope, entry.index, options_.core.id);
     LocalEntrySpans().OnApplied(entry.index, entry.term);
@@ -184,6 +189,7 @@ void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& st
     KIWI_CHECK(false, "the log has taken a snapshot that the state machine cannot");
   }
   since_checkpoint_ = {};
+  parts_.checkpoints->OnSnapshotInstalled();
   tracker_.OnSnapshot(meta);
   mark_stored_ = false;
   parts_.applied->SetPosition(meta.term, meta.index);
@@ -269,12 +275,17 @@ bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
   parts_.driver->Inspect(
       [&meta](const Core&, const Membership& membership) { meta.membership = membership; });
   if (!parts_.checkpoints->Begin(meta, may_block)) return false;
-  since_checkpoint_ = {};
+  if (!parts_.checkpoints->keeps_log()) since_checkpoint_ = {};
   return true;
 }
 
+void ApplyScheduler::BeginDueCheckpoint() {
+  MutexLock lock(mu_);
+  MaybeBeginCheckpoint(MayBlock::kYes);
+}
+
 void ApplyScheduler::LookForDueWork() {
-  parts_.checkpoints->RetryFailed();
+  parts_.checkpoints->Tick();
   if (!mu_.TryLock()) return;  // The holder of mu_ checks for due work between entries.
   const bool due = CheckpointDue() || MarkDue() || MustReread();
   mu_.Unlock();

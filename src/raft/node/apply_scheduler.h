@@ -63,6 +63,8 @@ class ApplyScheduler {
   // set or the node stops; only the wait is abandoned, not the checkpoint.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
+  // Begins a checkpoint on this thread if one is due, and applies nothing. May block.
+  void BeginDueCheckpoint() KIWI_EXCLUDES(mu_);
   // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark
   // must be written.
   void LookForDueWork() KIWI_EXCLUDES(mu_);

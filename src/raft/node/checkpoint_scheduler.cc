@@ -1,7 +1,10 @@
 #include "raft/node/checkpoint_scheduler.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
+#include <string>
 #include <utility>
 
 #include "base/check.h"
@@ -55,6 +58,11 @@ constexpr int64_t kBackoffFactor = 10;
 // if log_max_bytes is lower.
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
+constexpr int64_t kCheckpointLogIntervalMs = 60'000;
+
+// Returns by how many sixteenths a node raises its thresholds, so that members checkpoint at
+// different times.
+uint64_t StaggerOf(NodeId id) { return id % 4; }
 
 // A checkpoint aborted by a shutdown or an incoming snapshot does not indicate a disk failure.
 bool IsFailure(const Status& status) {
@@ -65,10 +73,58 @@ bool IsFailure(const Status& status) {
 
 Status CheckpointScheduler::Start(Callbacks callbacks) {
   callbacks_ = std::move(callbacks);
+  {
+    MutexLock lock(mu_);
+    ended_ns_ = clock_->MonotonicNs();
+  }
   return StartThread("kiwi-checkpoint", &thread_, [this] { Thread(); });
 }
 
+void CheckpointScheduler::Close() {
+  MutexLock lock(mu_);
+  closed_ = true;
+  replay_too_long_ = false;
+  changed_.NotifyAll();
+}
+
+void CheckpointScheduler::Finish(int64_t patience_ms, FunctionRef<bool()> hurried,
+                                 FunctionRef<void()> begin) {
+  const int64_t deadline_ns = SystemClock().MonotonicNs() + patience_ms * kNsPerMs;
+  {
+    MutexLock lock(mu_);
+    if (!PaysAtShutdown(deadline_ns) || hurried()) return;
+    KIWI_LOG(
+        kInfo,
+        "writing a checkpoint to shorten the next start, a second signal skips it replay_ms={}",
+        replay_ns() / kNsPerMs);
+    if (!AwaitAtShutdown(deadline_ns, hurried) || !PaysAtShutdown(deadline_ns)) return;
+    replay_too_long_ = true;
+  }
+  begin();
+  MutexLock lock(mu_);
+  AwaitAtShutdown(deadline_ns, hurried);
+}
+
+bool CheckpointScheduler::PaysAtShutdown(int64_t deadline_ns) const {
+  return !failed() && !disk_full() &&
+         LimitFor(machine_->StateBytes())
+             .PaysAtShutdown(replay_ns(), begun_ != done_ ? run_.progress : 0,
+                             deadline_ns - SystemClock().MonotonicNs());
+}
+
+bool CheckpointScheduler::AwaitAtShutdown(int64_t deadline_ns, FunctionRef<bool()> hurried) {
+  while (begun_ != done_) {
+    if (SystemClock().MonotonicNs() >= deadline_ns || hurried()) {
+      KIWI_LOG(kInfo, "giving up the checkpoint, the next start replays the log instead");
+      return false;
+    }
+    changed_.WaitFor(mu_, kAwaitTimeout);
+  }
+  return true;
+}
+
 void CheckpointScheduler::Stop() {
+  Close();
   if (stopping_.exchange(true) || !thread_.joinable()) return;
   // Cancelling loses nothing, because the log still holds every entry since the last checkpoint.
   machine_->CancelCheckpoint();
@@ -90,13 +146,12 @@ void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
 }
 
 // Computes the log growth that makes a checkpoint due, and the log's size limit. A checkpoint
-// writes the whole state, so the threshold grows with the state. It also varies with the node id,
-// so that members checkpoint at different times.
+// writes the whole state, so the threshold grows with the state.
 void CheckpointScheduler::UpdateThresholds() {
   uint64_t due =
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
-  due += due / 16 * (options_.core.id % 4);
+  due += due / 16 * StaggerOf(options_.core.id);
   // Take the previous threshold into account too, so that the limit drops only one checkpoint
   // later. Otherwise, when the state shrinks, the log could suddenly be over its limit.
   log_bytes_max_.store(
@@ -110,19 +165,37 @@ bool CheckpointScheduler::LogHasGrown(const Growth& growth) {
   return growth.bytes >= due_bytes_;
 }
 
+ReplayLimit CheckpointScheduler::LimitFor(uint64_t state_bytes) const {
+  return {policy_, cost_.EstimateNs(state_bytes),
+          1 + static_cast<double>(StaggerOf(options_.core.id)) / 16};
+}
+
+int64_t CheckpointScheduler::replay_ns() const {
+  return options_.log_on_disk ? applied_ns_.load(std::memory_order_relaxed) - durable_ns_ : 0;
+}
+
 bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
   MutexLock lock(mu_);
   if (begun_ != done_) return false;
+  const std::optional<Reason> reason = FindReason(growth, applied);
+  if (reason) run_.reason = *reason;
+  return reason.has_value();
+}
+
+std::optional<CheckpointScheduler::Reason> CheckpointScheduler::FindReason(const Growth& growth,
+                                                                           LogIndex applied) {
+  if (closed_) return replay_too_long_ ? std::optional(Reason::kShutdown) : std::nullopt;
   const bool grown = LogHasGrown(growth);
-  if (requested_) return true;
+  if (requested_) return Reason::kRequest;
+  if (retry_ns_ != 0) return std::nullopt;  // After a failure, only Tick triggers the next attempt.
   // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied
   // since the last one.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
   // If a large value is still arriving in chunks, postpone the checkpoint unless the log is more
   // than half full. Otherwise two checkpoints would both have to write the first chunks.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
-  return (crowded || (grown && worth_it)) &&
-         retry_ns_ == 0;  // After a failure, only RetryFailed triggers the next attempt.
+  if (crowded || (grown && worth_it)) return Reason::kLogSize;
+  return replay_too_long_ ? std::optional(Reason::kReplayTime) : std::nullopt;
 }
 
 bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
@@ -131,11 +204,11 @@ bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
     // number whether or not BeginCheckpoint declines.
     MutexLock lock(mu_);
     if (!machine_->BeginCheckpoint(meta, may_block)) return false;
-    Count();
+    Count(meta);
   } else {
     {
       MutexLock lock(mu_);
-      Count();
+      Count(meta);
     }
     machine_->BeginCheckpoint(meta, may_block);
   }
@@ -145,10 +218,28 @@ bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
   return true;
 }
 
-void CheckpointScheduler::Count() {
+void CheckpointScheduler::Count(const SnapshotMeta& meta) {
   KIWI_DCHECK(begun_ == done_, "only one checkpoint runs at a time");
+  // A request may have arrived since Due, and its caller may rely on the compaction.
+  const Reason reason = requested_ && !closed_ ? Reason::kRequest : run_.reason;
+  const bool for_replay = reason == Reason::kReplayTime || reason == Reason::kShutdown;
+  run_ = {.reason = reason,
+          .keeps_log = for_replay && callbacks_.log_has_readers(meta),
+          .applied_ns = applied_ns_.load(std::memory_order_relaxed)};
   requested_ = false;
+  replay_too_long_ = false;
   ++begun_;
+}
+
+bool CheckpointScheduler::keeps_log() const {
+  MutexLock lock(mu_);
+  return run_.keeps_log;
+}
+
+void CheckpointScheduler::OnSnapshotInstalled() {
+  MutexLock lock(mu_);
+  durable_ns_ = applied_ns_.load(std::memory_order_relaxed);
+  replay_too_long_ = false;
 }
 
 uint64_t CheckpointScheduler::Request() {
@@ -157,9 +248,12 @@ uint64_t CheckpointScheduler::Request() {
   return begun_ + 1;
 }
 
-void CheckpointScheduler::RetryFailed() {
+void CheckpointScheduler::Tick() {
   MutexLock lock(mu_);
-  if (retry_ns_ == 0 || clock_->MonotonicNs() < retry_ns_) return;
+  if (closed_ || begun_ != done_) return;
+  const int64_t now_ns = clock_->MonotonicNs();
+  replay_too_long_ = LimitFor(machine_->StateBytes()).Due(replay_ns(), now_ns - ended_ns_);
+  if (retry_ns_ == 0 || now_ns < retry_ns_) return;
   retry_ns_ = 0;
   requested_ = true;
 }
@@ -168,7 +262,7 @@ std::optional<Status> CheckpointScheduler::Await(uint64_t number,
                                                  const std::atomic<bool>& given_up) {
   MutexLock lock(mu_);
   if (done_ >= number) return status_;
-  if (stopping_ || given_up) return Status(StatusCode::kAborted, "the server is shutting down");
+  if (closed_ || given_up) return Status(StatusCode::kAborted, "the server is shutting down");
   changed_.WaitFor(mu_, kAwaitTimeout);
   return std::nullopt;
 }
@@ -179,7 +273,8 @@ CheckpointScheduler::Stats CheckpointScheduler::stats() const {
           .succeeded = succeeded_,
           .running = begun_ != done_,
           .ok = !IsFailure(status_),
-          .last_unix_ms = unix_ms_};
+          .last_unix_ms = unix_ms_,
+          .replay_ns = replay_ns()};
 }
 
 void CheckpointScheduler::Thread() {
@@ -194,7 +289,7 @@ void CheckpointScheduler::Thread() {
     callbacks_.sync_log(meta.index);
     const int64_t start_ns = clock_->MonotonicNs();
     Status status = RunPaced(meta.index);
-    if (status.ok()) status = callbacks_.written(meta);
+    if (status.ok()) status = callbacks_.written(meta, keeps_log());
     if (IsFailure(status) && !stopping_) {
       KIWI_LOG(kError,
                "cannot write a checkpoint, the Raft log keeps growing until one succeeds index={} "
@@ -202,31 +297,69 @@ void CheckpointScheduler::Thread() {
                meta.index, status.ToString());
     }
     failed_.store(IsFailure(status));
-    Done(meta.index, status, clock_->MonotonicNs() - start_ns);
+    const int64_t duration_ns = clock_->MonotonicNs() - start_ns;
+    if (status.ok()) LogWritten(meta.index, duration_ns);
+    Done(meta.index, status, duration_ns);
     // If the log is still full, run the applier so that it calls Due again. Nothing else would,
     // because a full log accepts no writes.
-    if (status.ok() && log_full()) callbacks_.schedule_apply();
+    if (status.ok() && log_full() && !closed_) callbacks_.schedule_apply();
+  }
+}
+
+std::string_view CheckpointScheduler::NameOf(Reason reason) {
+  if (reason == Reason::kRequest) return "request";
+  if (reason == Reason::kLogSize) return "log-size";
+  return reason == Reason::kReplayTime ? "replay-time" : "shutdown";
+}
+
+// A busy node writes a checkpoint every few seconds, so most of them appear only in the debug log.
+void CheckpointScheduler::LogWritten(LogIndex index, int64_t duration_ns) const {
+  static LogLimiter limiter(kCheckpointLogIntervalMs);
+  std::string details;
+  {
+    MutexLock lock(mu_);
+    details = fmt::format("index={} reason={} ms={} saved_replay_ms={}", index, NameOf(run_.reason),
+                          duration_ns / kNsPerMs,
+                          std::max<int64_t>(0, run_.applied_ns - durable_ns_) / kNsPerMs);
+  }
+  if (closed_ || limiter.Due()) {
+    KIWI_LOG(kInfo, "checkpoint written {}", details);
+  } else {
+    KIWI_LOG(kDebug, "checkpoint written {}", details);
   }
 }
 
 Status CheckpointScheduler::RunPaced(LogIndex index) {
-  CheckpointPacer pacer(machine_->StateBytes(), log_bytes_.load(), log_bytes_max(),
-                        clock_->MonotonicNs());
+  const uint64_t state_bytes = machine_->StateBytes();
+  const int64_t processor_ns = ThreadProcessorNs();
+  CheckpointPacer pacer(state_bytes, log_bytes_.load(), log_bytes_max(), clock_->MonotonicNs());
   bool slowed_writes = false;
+  uint64_t total_bytes = 0;
   const Status status = machine_->RunCheckpoint([&](uint64_t saved_bytes) {
+    total_bytes = saved_bytes;
     pacer.Update(saved_bytes, log_bytes_.load());
     if (AllowLogBytes(pacer.LogBytesAllowed())) slowed_writes = true;
-    MutexLock lock(mu_);
-    // Never pause while the log is crowded, because bulk proposals are then waiting for this
-    // checkpoint.
-    return log_crowded() ? 0 : pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());
+    return PauseNs(pacer, state_bytes);
   });
   AllowLogBytes(kUnlimited);
   if (slowed_writes) {
     KIWI_LOG(kWarn, "writes were slowed down because the checkpoint could not keep up index={}",
              index);
   }
+  MutexLock lock(mu_);
+  if (status.ok()) cost_.Record(state_bytes, total_bytes, ThreadProcessorNs() - processor_ns);
   return status;
+}
+
+int64_t CheckpointScheduler::PauseNs(const CheckpointPacer& pacer, uint64_t state_bytes) {
+  MutexLock lock(mu_);
+  run_.progress = pacer.progress();
+  // Never pause while the log is crowded, because bulk proposals are then waiting for this
+  // checkpoint.
+  if (closed_ || log_crowded()) return 0;
+  const int64_t growth_ns = applied_ns_.load(std::memory_order_relaxed) - run_.applied_ns;
+  if (LimitFor(state_bytes).Urgent(replay_ns(), growth_ns, run_.progress)) return 0;
+  return pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());
 }
 
 // Sets the size up to which writers may fill the log. If the log had reached the old limit, wakes
@@ -243,9 +376,11 @@ void CheckpointScheduler::Done(LogIndex index, const Status& status, int64_t dur
   status_ = status;
   const int64_t backoff_ns =
       std::max(options_.checkpoint_retry_ms * 1'000'000, kBackoffFactor * duration_ns);
-  retry_ns_ = IsFailure(status) ? clock_->MonotonicNs() + backoff_ns : 0;
+  ended_ns_ = clock_->MonotonicNs();
+  retry_ns_ = IsFailure(status) ? ended_ns_ + backoff_ns : 0;
   if (status.ok()) {
-    index_ = index;
+    if (!run_.keeps_log) index_ = index;
+    durable_ns_ = std::max(durable_ns_, run_.applied_ns);
     unix_ms_ = clock_->WallMs();
     ++succeeded_;
   }

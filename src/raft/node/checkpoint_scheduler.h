@@ -1,5 +1,6 @@
 // Decides when a checkpoint of the state machine is due, and writes it on a background thread, so
-// that the log stays short. Also limits how far the log may grow while a checkpoint is running.
+// that the log and its replay stay short. Also limits how far the log may grow while a checkpoint
+// is running.
 //
 // The applier calls Due and Begin between two entries. Begin freezes the state, and the background
 // thread writes it while further entries are applied. Any thread may call the other methods. `mu_`
@@ -12,14 +13,17 @@
 #include <functional>
 #include <limits>
 #include <optional>
+#include <string_view>
 #include <thread>
 
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "base/thread.h"
 #include "raft/core/types.h"
 #include "raft/node/node_options.h"
+#include "raft/node/replay_cost.h"
 #include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
@@ -52,9 +56,10 @@ class CheckpointPacer {
   int64_t PauseNs(uint64_t bytes_per_second, int64_t now_ns) const;
   // Returns the size up to which writers may fill the log now.
   uint64_t LogBytesAllowed() const;
+  // Returns the share of the state that is saved, from 0 to 1.
+  double progress() const;
 
  private:
-  double progress() const;
   double headroom() const;
 
   uint64_t state_bytes_;
@@ -67,7 +72,7 @@ class CheckpointPacer {
 
 class CheckpointScheduler {
  public:
-  // Entries applied since the last checkpoint began.
+  // Entries applied since the last checkpoint began that does not keep the log (see keeps_log).
   struct Growth {
     uint64_t entries = 0;
     uint64_t bytes = 0;
@@ -78,6 +83,7 @@ class CheckpointScheduler {
     bool running = false;
     bool ok = true;  // The last checkpoint succeeded.
     int64_t last_unix_ms = 0;
+    int64_t replay_ns = 0;  // The estimated time for which a restart would replay the log.
   };
 
   // The arguments must outlive the scheduler.
@@ -85,12 +91,15 @@ class CheckpointScheduler {
       : options_(options), machine_(machine), clock_(clock) {}
   ~CheckpointScheduler() { Stop(); }
 
-  // Called on the checkpoint thread.
+  // Called on the checkpoint thread, unless stated otherwise.
   struct Callbacks {
     // Waits until the log is durable up to the index of the checkpoint about to be written.
     std::function<void(LogIndex)> sync_log;
     // Called when a checkpoint is durable. Returning an error makes the checkpoint count as failed.
-    std::function<Status(const SnapshotMeta&)> written;
+    std::function<Status(const SnapshotMeta&, bool keeps_log)> written;
+    // Returns true if another member or an archiver reads the log. Called by the applier, and must
+    // not block.
+    std::function<bool(const SnapshotMeta&)> log_has_readers;
     // Asks for the applier to run soon, on any thread, so that it calls Due.
     std::function<void()> schedule_apply;
     // Wakes the writers after AppendBudget has risen from 0.
@@ -98,7 +107,15 @@ class CheckpointScheduler {
   };
   // Starts the checkpoint thread.
   Status Start(Callbacks callbacks);
-  // Cancels the running checkpoint, and joins the thread.
+  // Begins the shutdown. Await then fails, only Finish makes a checkpoint due, and the running one
+  // no longer pauses.
+  void Close() KIWI_EXCLUDES(mu_);
+  // Call after Close. Waits for the running checkpoint and then for a new one, each only if that is
+  // quicker than the replay, and is expected to fit into `patience_ms`. Returns as soon as that
+  // time has passed or `hurried` returns true. `begin` must make the applier call Due and Begin.
+  void Finish(int64_t patience_ms, FunctionRef<bool()> hurried, FunctionRef<void()> begin)
+      KIWI_EXCLUDES(mu_);
+  // Calls Close, cancels the running checkpoint, and joins the thread.
   void Stop() KIWI_EXCLUDES(mu_);
 
   // --- For the applier only ---
@@ -106,17 +123,27 @@ class CheckpointScheduler {
   // Begins a due checkpoint. Returns false, and does nothing, if that would block and `may_block`
   // is kNo.
   bool Begin(const SnapshotMeta& meta, MayBlock may_block) KIWI_EXCLUDES(mu_);
+  // Returns true if the checkpoint that began last only shortens the replay, and leaves the log to
+  // its readers. Otherwise they would need a snapshot after falling behind for a few seconds.
+  bool keeps_log() const KIWI_EXCLUDES(mu_);
+  // Adds applied work to the estimate of the replay.
+  void AddReplayNs(int64_t ns) {
+    applied_ns_.store(applied_ns_.load(std::memory_order_relaxed) + ns, std::memory_order_relaxed);
+  }
+  // Call when a snapshot has replaced the state, so that nothing is left to replay.
+  void OnSnapshotInstalled() KIWI_EXCLUDES(mu_);
 
   // --- For any thread ---
   void SetPolicy(const CheckpointPolicy& policy) KIWI_EXCLUDES(mu_);
   // Makes a checkpoint due. Returns the sequence number, for Await, of the first checkpoint that
   // begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
-  // Requests another checkpoint if the last one failed and its backoff has passed. Call this
-  // periodically: a full log accepts no writes, so no new entry would trigger the retry.
-  void RetryFailed() KIWI_EXCLUDES(mu_);
+  // Makes a checkpoint due if the replay has become too long, or if the last one failed and its
+  // backoff has passed. Call this a few times a second, because both can happen without a new
+  // entry.
+  void Tick() KIWI_EXCLUDES(mu_);
   // Waits briefly for checkpoint `number`. Returns its result, or nullopt if it is not done yet.
-  // Returns kAborted after Stop, or if `given_up` is set.
+  // Returns kAborted after Close, or if `given_up` is set.
   std::optional<Status> Await(uint64_t number, const std::atomic<bool>& given_up)
       KIWI_EXCLUDES(mu_);
   Stats stats() const KIWI_EXCLUDES(mu_);
@@ -143,13 +170,32 @@ class CheckpointScheduler {
  private:
   static constexpr uint64_t kUnlimited = std::numeric_limits<uint64_t>::max();
 
+  enum class Reason : uint8_t { kRequest, kLogSize, kReplayTime, kShutdown };
+  // The running checkpoint, or the last one.
+  struct Run {
+    Reason reason = Reason::kRequest;
+    bool keeps_log = false;
+    int64_t applied_ns = 0;  // applied_ns_ when it began
+    double progress = 0;     // See CheckpointPacer::progress.
+  };
+
+  static std::string_view NameOf(Reason reason);
   void Thread();
   Status RunPaced(LogIndex index) KIWI_EXCLUDES(mu_);
+  int64_t PauseNs(const CheckpointPacer& pacer, uint64_t state_bytes) KIWI_EXCLUDES(mu_);
+  void LogWritten(LogIndex index, int64_t duration_ns) const KIWI_EXCLUDES(mu_);
   bool AllowLogBytes(uint64_t bytes);
   void Done(LogIndex index, const Status& status, int64_t duration_ns) KIWI_EXCLUDES(mu_);
   void UpdateThresholds() KIWI_REQUIRES(mu_);
   bool LogHasGrown(const Growth& growth) KIWI_REQUIRES(mu_);
-  void Count() KIWI_REQUIRES(mu_);
+  std::optional<Reason> FindReason(const Growth& growth, LogIndex applied) KIWI_REQUIRES(mu_);
+  void Count(const SnapshotMeta& meta) KIWI_REQUIRES(mu_);
+  ReplayLimit LimitFor(uint64_t state_bytes) const KIWI_REQUIRES(mu_);
+  int64_t replay_ns() const KIWI_REQUIRES(mu_);
+  bool PaysAtShutdown(int64_t deadline_ns) const KIWI_REQUIRES(mu_);
+  // Returns false if the deadline has passed, or `hurried` has returned true, before the running
+  // checkpoint has ended.
+  bool AwaitAtShutdown(int64_t deadline_ns, FunctionRef<bool()> hurried) KIWI_REQUIRES(mu_);
 
   const NodeOptions& options_;
   StateMachine* const machine_;
@@ -162,24 +208,31 @@ class CheckpointScheduler {
   std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // Lowered by a running checkpoint.
   std::atomic<bool> failed_{false};
   std::atomic<bool> disk_full_{false};
+  std::atomic<bool> closed_{false};
   std::atomic<bool> stopping_{false};
+  std::atomic<int64_t> applied_ns_{0};  // The replay time of all entries applied by this process.
 
   mutable Mutex mu_;
   CondVar changed_;
   CheckpointPolicy policy_ KIWI_GUARDED_BY(mu_) = options_.checkpoints;
   bool requested_ KIWI_GUARDED_BY(mu_) = false;
+  bool replay_too_long_ KIWI_GUARDED_BY(mu_) = false;  // Set by Tick and by Finish.
+  Run run_ KIWI_GUARDED_BY(mu_);
+  CheckpointCost cost_ KIWI_GUARDED_BY(mu_);
+  int64_t durable_ns_ KIWI_GUARDED_BY(mu_) = 0;  // The part of applied_ns_ that is not replayed.
+  int64_t ended_ns_ KIWI_GUARDED_BY(mu_) = 0;    // The end of the last checkpoint, or the start.
   // The checkpoint that Begin has frozen, until the checkpoint thread starts writing it.
   std::optional<SnapshotMeta> frozen_ KIWI_GUARDED_BY(mu_);
   uint64_t begun_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t done_ KIWI_GUARDED_BY(mu_) = 0;  // Includes failed checkpoints.
   uint64_t succeeded_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Log growth that makes a checkpoint due.
-  // status_ is the result of the last checkpoint. index_ and unix_ms_ describe the last successful
-  // one.
+  // status_ is the result of the last checkpoint, and unix_ms_ the time of the last successful one.
+  // index_ is the index of the last one that compacted the log.
   Status status_ KIWI_GUARDED_BY(mu_);
   LogIndex index_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t unix_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Earliest time for RetryFailed, or 0.
+  int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Earliest time for a retry, or 0.
 
   std::thread thread_;
 };

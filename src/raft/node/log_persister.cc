@@ -200,16 +200,17 @@ void LogPersister::AwaitSynced(LogIndex index) {
   while (!done()) std::this_thread::sleep_for(kPollInterval);
 }
 
-Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta) {
+Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) {
   // Fail if the data directory was deleted: the checkpoint would be lost with it.
   KIWI_RETURN_IF_ERROR(check_storage_());
   {
     MutexLock lock(mu_);
+    keeps_log_ = keeps_log && (keeps_log_ || !compact_to_);
     compact_to_ = meta;
     compaction_due_ = true;
   }
   if (!parts_.driver->storage_failed() && parts_.writer->Acquire()) Drive(Owner::kCheckpointThread);
-  if (parts_.driver->stopping()) return {};
+  if (keeps_log || parts_.driver->stopping()) return {};
   if (const Status status = parts_.flush_log(); !status.ok()) {
     KIWI_LOG(kWarn, "cannot flush the Raft log after a checkpoint error=\"{}\"", status.ToString());
   }
@@ -240,8 +241,10 @@ LogIndex LogPersister::LastUnwantedIndex() const {
 void LogPersister::Compact() {
   if (!compaction_due_.load()) return;
   SnapshotMeta meta;
+  bool keeps_log = false;
   {
     MutexLock lock(mu_);
+    keeps_log = keeps_log_;
     meta = std::exchange(compact_to_, std::nullopt).value_or(SnapshotMeta());
     compaction_due_ = false;
   }
@@ -258,7 +261,7 @@ void LogPersister::Compact() {
     if (last.ok()) to = last->index;
   }
   to = std::min(to, LastUnwantedIndex());
-  if (status.ok() && to >= log.FirstIndex()) status = log.Compact(to);
+  if (status.ok() && !keeps_log && to >= log.FirstIndex()) status = log.Compact(to);
   if (const int64_t ns = NsSince(begin); ns >= kLongCompactionNs)
     KIWI_LOG(kWarn, "writes waited for a slow compaction of the Raft log ms={}", ns / 1'000'000);
   if (!status.ok())

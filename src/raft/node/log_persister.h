@@ -112,9 +112,12 @@ class LogPersister {
   // already be applied. Returns early if the node stops or the log has failed, because a checkpoint
   // is then the only way to save the data.
   void AwaitSynced(LogIndex index);
-  // Call once a checkpoint is durable. Compacts the log up to that checkpoint. If this returns an
-  // error, the checkpoint counts as failed.
-  Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
+  // Call once a checkpoint is durable. Records it in the log, and compacts the log up to it unless
+  // `keeps_log` is set. If this returns an error, the checkpoint counts as failed.
+  Status OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) KIWI_EXCLUDES(mu_);
+  // Does the pending work of OnCheckpointWritten. The caller must own the log, as the caller of
+  // Stop does unless the log has failed.
+  void Compact() KIWI_EXCLUDES(mu_);
 
   // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half
   // of its size limit. 0 means that there is no archiver.
@@ -141,7 +144,6 @@ class LogPersister {
   bool Write(LogWork work, bool sync) KIWI_EXCLUDES(mu_);
   void OnPersisted(LogWork work);
   void DelayForGroupCommit();
-  void Compact() KIWI_EXCLUDES(mu_);
   LogIndex LastUnwantedIndex() const;
   void Recover();
 
@@ -162,6 +164,7 @@ class LogPersister {
 
   Mutex mu_;
   std::optional<SnapshotMeta> compact_to_ KIWI_GUARDED_BY(mu_);
+  bool keeps_log_ KIWI_GUARDED_BY(mu_) = false;  // compact_to_ is only to be recorded.
   std::atomic<bool> compaction_due_{false};  // True while compact_to_ is set; written under mu_.
 };
 

@@ -74,7 +74,11 @@ Status Node::Open() {
   KIWI_RETURN_IF_ERROR(persister_.Start(peers_));
   KIWI_RETURN_IF_ERROR(checkpoints_.Start(
       {.sync_log = [this](LogIndex index) { persister_.AwaitSynced(index); },
-       .written = [this](const SnapshotMeta& meta) { return persister_.OnCheckpointWritten(meta); },
+       .written = std::bind_front(&LogPersister::OnCheckpointWritten, &persister_),
+       .log_has_readers =
+           [this](const SnapshotMeta& meta) {
+             return meta.membership.members.size() > 1 || persister_.archived() != 0;
+           },
        .schedule_apply = [this] { schedule_apply_(false); },
        .resume_writes = [this] { writer_.Wake(); }}));
   KIWI_RETURN_IF_ERROR(StartThread("kiwi-tick", &tick_thread_, [this] { RunTicks(); }));
@@ -126,12 +130,24 @@ void Node::RunTicks() {
   }
 }
 
+void Node::StopWithCheckpoint(int64_t patience_ms, FunctionRef<bool()> hurried) {
+  if (stopped_clean() && !poison_.holds())
+    checkpoints_.Finish(patience_ms, hurried, [this] { applier_.BeginDueCheckpoint(); });
+  Stop();
+  if (stopped_clean() && !storage_failed()) persister_.Compact();
+}
+
 void Node::Stop() {
+  Close();
+  checkpoints_.Stop();
+}
+
+void Node::Close() {
   proposer_.SetRefusal(ProposalError::kShutdown);
   if (!driver_.Stop()) return;
   proposer_.FailPending(ProposalError::kShutdown);
   if (tick_thread_.joinable()) tick_thread_.join();
-  checkpoints_.Stop();
+  checkpoints_.Close();
   persister_.Stop();
 
   // Stop the background fetcher. The core then reads the log synchronously, so that this thread can
@@ -226,6 +242,7 @@ NodeStatus Node::GetStatus() const {
   status.checkpoint_running = checkpoints.running;
   status.checkpoint_ok = checkpoints.ok;
   status.last_checkpoint_unix_ms = checkpoints.last_unix_ms;
+  status.replay_ns = checkpoints.replay_ns;
   return status;
 }
 
@@ -290,6 +307,12 @@ void AddDiskStats(const NodeStatus& status, const metrics::Rows& rows) {
   rows.Gauge({"kiwi_raft_checkpoint_running", "1 while a checkpoint is being written."},
              status.checkpoint_running);
   rows.Field("checkpoint_ok", status.checkpoint_ok ? "yes" : "no");
+  rows.Gauge("replay_estimate_ms",
+             {"kiwi_raft_replay_estimate_seconds",
+              "Estimated time for which a restart would replay the log, after loading the "
+              "checkpoint.",
+              metrics::kFromMs},
+             status.replay_ns / kNsPerMs);
   rows.Field("storage_error", status.storage_error);
   rows.Gauge({"kiwi_raft_stuck",
               "1 while the node applies no commands because a poison record crashes or hangs it."},

@@ -24,6 +24,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/metrics/report.h"
 #include "base/thread.h"
 #include "raft/node/apply_scheduler.h"
@@ -62,6 +63,7 @@ struct NodeStatus {
   uint64_t log_syncs = 0;
   uint64_t checkpoints = 0;
   int64_t last_checkpoint_unix_ms = 0;
+  int64_t replay_ns = 0;  // See CheckpointScheduler::Stats.
   bool checkpoint_running = false;
   bool checkpoint_ok = true;
   size_t proposals_waiting = 0;
@@ -106,8 +108,15 @@ class Node {
   // Calls Open and ServeAlone.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
+  // A running checkpoint continues. Idempotent.
+  void Close();
+  // Shortens the next start with a checkpoint, as CheckpointScheduler::Finish describes, and then
+  // calls Stop. Call this after Close, once no other thread applies entries. A failure is only
+  // logged, because the log has all entries.
+  void StopWithCheckpoint(int64_t patience_ms, FunctionRef<bool()> hurried);
+  // Calls Close, and cancels the running checkpoint. Idempotent.
   void Stop();
-  // Returns true if Stop has synced the whole log.
+  // Returns true if Close has synced the whole log.
   bool stopped_clean() const { return stopped_clean_.load(); }
 
   // --- Writes ---

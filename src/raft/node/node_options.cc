@@ -28,10 +28,12 @@ config::Rows NodeRows(NodeOptions& o) {
       Bytes("raft.checkpoint-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kUnbounded,
             kMutable,
             "Write a checkpoint when the log has grown by at least this much. The log before the "
-            "checkpoint is then deleted.")
+            "checkpoint is then deleted. A checkpoint is also due when a replay of the log would "
+            "take 1.5 seconds; values above the default raise that time in proportion.")
           .AtMost("raft.log-max-bytes"),
       Int("raft.checkpoint-percent", &o.checkpoints.growth_percent, kFromField, 0, 10000, kMutable,
-          "Write a checkpoint only when the log has grown by this percentage of the data's memory. "
+          "Write a checkpoint only when the log has grown by this percentage of the data's memory, "
+          "or its replay would take this percentage of the checkpoint's duration. "
           "Higher values write less to the disk, but a restart after a crash takes longer."),
       Int("raft.checkpoint-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, 0,
           "Write a checkpoint after this many entries, whatever their size; 0: never. For tests."),
@@ -54,7 +56,8 @@ config::Rows NodeRows(NodeOptions& o) {
       Bytes("storage.checkpoint-bytes-per-second", &o.checkpoints.bytes_per_second, "64mb", 0,
             kUnbounded, kMutable,
             "Rate at which a checkpoint saves the data, so that the log can still use the disk; 0: "
-            "no limit. A checkpoint goes faster while the log grows quickly."),
+            "no limit. A checkpoint goes faster while the log or its replay time grows "
+            "quickly."),
   };
 }
 

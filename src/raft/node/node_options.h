@@ -23,7 +23,7 @@ enum class ReadMode : uint8_t { kLease, kReadIndex };
 // CheckpointScheduler::SetPolicy.
 struct CheckpointPolicy {
   // A checkpoint is due once the log has grown by both growth_bytes and growth_percent of the
-  // state's size.
+  // state's size. The two also scale the limit on the replay time (ReplayLimit).
   uint64_t growth_bytes = 48ULL << 20;
   uint64_t growth_percent = 100;
   uint64_t entries = 0;  // A checkpoint is also due after this many entries; 0: never.
@@ -31,7 +31,7 @@ struct CheckpointPolicy {
   // failed.
   uint64_t log_max_bytes = 500ULL << 20;
   // Rate limit for writing a checkpoint; 0: unlimited. A checkpoint exceeds the limit if the log
-  // grows too fast.
+  // or its replay time grows too fast.
   uint64_t bytes_per_second = 0;
 };
 

@@ -103,7 +103,8 @@ class Member {
     EXPECT_TRUE(server::SetUpCluster(*config_, &options).ok());
     server_ = std::make_unique<server::Server>(
         options, request::Engine::Open(options.engine, &SystemClock()).value(), config_.get(),
-        &SystemClock(), server::ProcessHooks{.request_shutdown = [] {}, .request_restart = [] {}});
+        &SystemClock(),
+        server::ProcessHooks{.request_shutdown = [](bool) {}, .request_restart = [] {}});
     server::BindSettings(config_.get(), server_.get());
     started_ = server_->Start();
   }
