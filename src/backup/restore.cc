@@ -45,12 +45,12 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
-// Returns the positions of all poison records that the entries after `index` mark as skipped.
-std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
-  std::vector<raft::RecordPosition> skipped;
+// Returns the skip decisions in the entries after `index`.
+std::vector<raft::PoisonSkip> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
+  std::vector<raft::PoisonSkip> skipped;
   // Ignore errors: Replayer reports a damaged entry if it gets that far.
   (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&skipped](const raft::Entry& entry) {
-    if (const auto position = raft::ReadPoisonSkip(entry)) skipped.push_back(*position);
+    if (const auto skip = raft::ReadPoisonSkip(entry)) skipped.push_back(*skip);
     return Status();
   });
   return skipped;
@@ -59,11 +59,11 @@ std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft:
 // Fails if the backup contains the effects of a poison record that an operator skipped after the
 // backup was taken.
 Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
-  for (const raft::RecordPosition position : FindSkippedPoison(archive, backup.index)) {
-    if (position.index > backup.index) continue;
+  for (const raft::PoisonSkip& skip : FindSkippedPoison(archive, backup.index)) {
+    if (skip.position.index > backup.index) continue;
     return {StatusCode::kCorruption,
             fmt::format("{} contains the poison record {}, which was skipped later",
-                        archive.PathOf(backup), position.ToString())};
+                        archive.PathOf(backup), skip.position.ToString())};
   }
   return {};
 }
@@ -84,8 +84,8 @@ class Replayer {
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
         applier_(keyspace, checkpointer, nullptr, host->clock) {
-    for (const raft::RecordPosition position : FindSkippedPoison(archive, host->meta.index))
-      applier_.SkipPoison(position);
+    for (const raft::PoisonSkip& skip : FindSkippedPoison(archive, host->meta.index))
+      applier_.SkipPoison(skip);
   }
 
   Status Run() {

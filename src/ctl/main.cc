@@ -139,9 +139,11 @@ Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
 }
 
 Preview PreviewSkipPoison(const Value& status, const Words& args) {
-  return {.loss = fmt::format("This will skip the record {} on all nodes of {}.\n"
-                              "If a node has finished it, an acknowledged write may be undone.",
-                              args.front(), NameShard(status))};
+  return {.loss = fmt::format(
+              "This will skip the record {} on all nodes of {}.\n"
+              "If a node has finished it, an acknowledged write may be undone.\n"
+              "To retry the record instead, restart the nodes; see docs/guides/poison.md.",
+              args.front(), NameShard(status))};
 }
 
 constexpr int kMany = 64;
@@ -847,7 +849,7 @@ class CommandLine {
 
     add("--plan", recover_.plan, "HASH", "Run the plan only if it has this hash; overrides --yes");
     add("--skip-poison", poison_position_, "INDEX:RECORD",
-        "Skip the record at which the cluster is stuck")
+        "Skip the record at which the cluster is stuck, even if it was acknowledged")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
         ->excludes("--shard", "--lost", "--generation", "--plan", "address");
     AddKeyOptions(command);

@@ -32,7 +32,9 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
     return {};
   }
   mark.stuck = (flags & kMarkStuck) != 0;
-  mark.proof = (flags & kMarkProof) != 0;
+  // A mark of version 0.9 ends here.
+  if (!get(&mark.kills, &mark.bound.index, &mark.bound.record))
+    mark.bound = (flags & kMarkProof) != 0 ? mark.position : raft::kNoBound;
   stored.replaying = (flags & kMarkReplaying) != 0;
   stored.command.assign(name.begin(), std::ranges::find(name, '\0'));
   return stored;

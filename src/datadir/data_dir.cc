@@ -449,10 +449,9 @@ Status DataDir::BeginGeneration() {
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // An apply mark with `proof` set says that this node never applied the marked record. Remove such
-  // a mark: it would make this node skip the record as poison, although a lost member may have
-  // applied the record and replied to the client.
-  if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
+  // Remove an apply mark which proves that this node never applied some record in its log. It would
+  // let the node skip the record as poison, although a lost member may have acknowledged it.
+  if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.bound.index < membership.index)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(
       log_->Write({.hard_state = &hard_state, .membership = &membership, .entries = &first}));

@@ -15,9 +15,11 @@
 #include "commands/shared_state.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
+#include "raft/node/entry_codec.h"
 #include "raft/node/replay_cost.h"
 #include "request/batch.h"
 #include "request/batch_runner.h"
@@ -40,6 +42,9 @@ using keyspace::StripeLock;
 using resp::ReplyWriter;
 
 namespace {
+
+// Raft cannot include the list of feature levels, so it repeats this one.
+static_assert(raft::kPoisonDropLevel == keyspace::kCheckedBoundsLevel);
 
 constexpr char kExecName[] = "exec";
 
@@ -69,6 +74,14 @@ std::vector<Args> CallsOf(const raft::RecordReader& reader) {
   for (size_t i = 0; i < transaction.command_count; ++i)
     calls.emplace_back(transaction.commands[i].args);
   return calls;
+}
+
+// Returns true if the server logged the reader's current record for its own use.
+bool IsInternalRecord(const raft::RecordReader& reader) {
+  if (reader.kind() != raft::RecordKind::kCommand) return false;
+  const Command* const command =
+      CommandTable::Get().Find(commands::InnerArgs(reader.command().args));
+  return command != nullptr && command->Is(commands::kInternal) && !command->Is(commands::kScript);
 }
 
 }  // namespace
@@ -102,6 +115,8 @@ void Applier::Connect(RequestPath* path, OnPoisonSkip on_poison_skip) {
 
 Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                       MayBlock may_block) {
+  if (may_block == MayBlock::kNo && watch_.WillSync(entry)) [[unlikely]]
+    return WouldWait();
   may_block_ = may_block;
   std::string_view records = entry.bytes();
   raft::Envelope envelope;
@@ -119,7 +134,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
     if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
       WritePlantedKey();
   }
-  watch_.BeginEntry(entry.index, entry.term);
+  watch_.BeginEntry(entry);
   const Status status = ApplyRecords(records, local);
   watch_.EndEntry();
   if (status.code() != StatusCode::kBusy) {
@@ -221,9 +236,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
       // the proposal only once, so applying it must not stop halfway. Leave it to a thread that may
       // block.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
-      raft::Proposal* const ours = origin.node == node_id_
-                                       ? forwarded_->TakeForwarded(origin.run_id, origin.sequence)
-                                       : nullptr;
+      raft::Proposal* const ours = TakeForwarded(origin);
       if (ours == nullptr) continue;  // No local proposal, so replay the records from the log.
       records.remove_prefix(origin.length);
       ApplyOwn(position, ours);
@@ -234,14 +247,27 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
   }
 }
 
+raft::Proposal* Applier::TakeForwarded(const raft::Origin& origin) {
+  if (origin.node != node_id_) return nullptr;
+  raft::Proposal* const proposal = forwarded_->TakeForwarded(origin.run_id, origin.sequence);
+  if (proposal == nullptr || progress_.index >= drop_end_) return proposal;
+  // Only a replay drops records.
+  proposal->Failed(raft::ProposalError::kUnknown);
+  return nullptr;
+}
+
 Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   if (here.index == stop_.index && here >= stop_) [[unlikely]] {
     ++position.ordinal;
     return {};
   }
-  if (poison_records_.contains(here)) [[unlikely]]
+  if (poison_skips_.contains(here)) [[unlikely]]
     return SkipPoisonRecord(position, bytes);
+  if (here.index < drop_end_ && !IsInternalRecord(reader_)) [[unlikely]] {
+    ++position.ordinal;
+    return {};
+  }
   if (reader_.kind() == raft::RecordKind::kTransaction)
     return ReplayTransaction(position, reader_.transaction());
   const raft::CommandRecord& record = reader_.command();
@@ -254,6 +280,8 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
   return RunWrite(position, *command, record.args, record.db, reply, &unread_) ? Status()
                                                                                : WouldWait();
 }
+
+void Applier::SkipPoison(const raft::PoisonSkip& skip) { poison_skips_[skip.position] = skip; }
 
 // Skips a poison record and bans its call. Also restarts the keyspace checksum, because later
 // entries may carry the checksum of a node that did apply the record.
@@ -269,11 +297,14 @@ Status Applier::SkipPoisonRecord(ApplyPosition& position, std::string_view bytes
     keyspace_->checksum().Restart(here.index);
   }
   RefreshBans();
-  poison_records_.erase(here);
+  drop_end_ = std::max(drop_end_, poison_skips_.at(here).drop_end);
+  poison_skips_.erase(here);
   ++position.ordinal;
   const std::string name = commands::NameOfRecord(calls);
   KIWI_LOG(kError, "skipped a poison record and banned its call position={} command={}",
            here.ToString(), name);
+  if (here.index < drop_end_)
+    KIWI_LOG(kWarn, "dropping the unacknowledged writes after it before_index={}", drop_end_);
   if (on_poison_skip_) on_poison_skip_(here, name, bytes);
   return {};
 }
@@ -284,13 +315,8 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
   if (!raft::ReadEnvelope(&in, &envelope).ok()) in = {};
   for (raft::RecordReader reader; reader.Next(&in);) {
     if (!IsNumbered(reader.kind()) || record-- != 0) continue;
-    const std::vector<Args> calls = CallsOf(reader);
-    const Command* const command = reader.kind() == raft::RecordKind::kCommand
-                                       ? CommandTable::Get().Find(commands::InnerArgs(calls[0]))
-                                       : nullptr;
-    return {.command = commands::NameOfRecord(calls),
-            .internal = command != nullptr && command->Is(commands::kInternal) &&
-                        !command->Is(commands::kScript)};
+    return {.command = commands::NameOfRecord(CallsOf(reader)),
+            .internal = IsInternalRecord(reader)};
   }
   return {.command = "unknown", .internal = true};
 }

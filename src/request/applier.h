@@ -14,9 +14,9 @@
 #include <atomic>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -88,7 +88,7 @@ class Applier final : public raft::StateMachine {
                MayBlock may_block) override;
   Status StoreMark(const raft::MarkRule& rule) override { return watch_.Store(rule); }
   raft::RecordSummary Summarize(const raft::Entry& entry, uint64_t record) const override;
-  void SkipPoison(raft::RecordPosition position) override { poison_records_.insert(position); }
+  void SkipPoison(const raft::PoisonSkip& skip) override;
   bool BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) override;
   Status RunCheckpoint(const raft::CheckpointPace& pace) override;
   uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
@@ -146,6 +146,8 @@ class Applier final : public raft::StateMachine {
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
   Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
   Status SkipPoisonRecord(ApplyPosition& position, std::string_view bytes);
+  // Returns the proposal that this node forwarded as `origin`, or null to replay its records.
+  raft::Proposal* TakeForwarded(const raft::Origin& origin);
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
   // Returns the error reply if the transaction is banned (bans.h), or else an empty string.
   std::string RefuseBanned(const Request& exec) const;
@@ -193,7 +195,8 @@ class Applier final : public raft::StateMachine {
   raft::EntryTime clock_;  // The time of the last applied entry.
   MayBlock may_block_ = MayBlock::kYes;
   Progress progress_;
-  std::set<raft::RecordPosition> poison_records_;
+  std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;
+  raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
   keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;
   raft::RecordReader reader_;

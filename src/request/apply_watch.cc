@@ -18,31 +18,47 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "commands/scripting/lua/heap.h"
+#include "commands/scripting/script_call.h"
+#include "request/memory/usage.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
 namespace {
 
-constexpr int64_t kLookMs = 100;
+// A thread can fill about 50 MB of new memory between two samples.
+constexpr int64_t kLookMs = 25;
+// A record is marked in advance once it has run this long, or has grown the process by this much.
+constexpr int64_t kSlowMs = 200;
+constexpr uint64_t kGrownBytes = 16 << 20;
 constexpr int64_t kStallMs = 1000;
 constexpr int64_t kStallLogIntervalMsMax = 60'000;
 // A record counts as deadlocked if it uses no CPU time for this long. The limit is kDiskWaitFactor
 // times higher while the record may be waiting for the disk.
 constexpr int64_t kBlockedMsMax = 10'000;
 constexpr int64_t kDiskWaitFactor = 30;
-constexpr int64_t kLooksPerFileRetry = 50;
+constexpr int64_t kLooksPerFileRetry = 5000 / kLookMs;
 constexpr uint32_t kDoublingsMax = 10;
+
+// No correct record needs more memory than the sum of these allowances, apart from the buffers of
+// clients: a fixed minimum, a multiple of its growth budget, a multiple of its input and of the
+// data, and room for Lua's heap and buffers. The factor for data is large, because a command such
+// as SORT unpacks elements of two bytes.
+constexpr double kRecordBytesMin = 64 << 20;
+constexpr double kBytesPerGrowthByte = 2;
+constexpr uint64_t kBytesPerDataByte = 100;
+constexpr uint64_t kScriptBytes = 4 * lua::Heap::kBytes;
 
 constexpr std::array kFatalSignals = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGTRAP, SIGABRT};
 std::array<struct sigaction, NSIG> g_previous_actions;
 
-int HangSignal() { return SIGRTMIN; }
+int VerdictSignal() { return SIGRTMIN; }
 
 // Points to the watch while this thread applies an entry. It is thread-local, so that a crash on
 // another thread is not blamed on the record.
 thread_local ApplyWatch* t_applying = nullptr;
 
-constexpr off_t kMarkFileBytes = 114;
+constexpr off_t kMarkFileBytes = 134;
 
 // Encodes the mark file without allocating, for signal handlers.
 class MarkBytes {
@@ -133,6 +149,55 @@ int64_t ProcessorNs(clockid_t clock) {
   return time.tv_sec * 1'000'000'000 + time.tv_nsec;
 }
 
+// Returns true if a record that has grown the process by `grown_bytes` is about to bring it to the
+// kernel's OOM killer. A record is not to blame on a machine that was nearly full anyway, so it
+// must have used at least half of the room that it found.
+bool NearMemoryLimit(uint64_t resident_bytes, uint64_t grown_bytes) {
+  constexpr uint64_t kMarginBytes = 64 << 20;
+  const uint64_t machine =
+      resident_bytes + memory::AvailableBytes().value_or(memory::PhysicalBytes());
+  const uint64_t limit = std::min(machine, memory::CgroupLimitBytes().value_or(machine));
+  // The kernel also charges page tables and sockets, so the margin grows with the limit.
+  const uint64_t margin = std::max(limit / 32, std::min(kMarginBytes, limit / 8));
+  return resident_bytes + std::min(margin, grown_bytes) > limit;
+}
+
+// Measures the processor time of a record. It also counts the samples in which the record used
+// none, instead of reading a clock. So neither a busy machine nor a paused process looks like a
+// hang.
+class HangMeter {
+ public:
+  HangMeter(clockid_t clock, int64_t patience)
+      : clock_(clock), patience_(patience), begin_ns_(ProcessorNs(clock)) {}
+
+  // Takes a sample, and returns true if the record hangs.
+  bool Hangs(const ApplyWatch::Probe& probe) {
+    const int64_t before_ns = std::exchange(used_ns_, ProcessorNs(clock_) - begin_ns_);
+    const int64_t look_us = kLookMs * 1000 / (probe.writes_checkpoint ? kDiskWaitFactor : 1);
+    blocked_us_ = used_ns_ == before_ns ? blocked_us_ + look_us : 0;
+    return used_ns_ / 1'000'000 / patience_ > probe.processor_ms_max ||
+           blocked_us_ / 1000 / patience_ > std::min(kBlockedMsMax, probe.processor_ms_max);
+  }
+
+ private:
+  const clockid_t clock_;
+  const int64_t patience_;
+  const int64_t begin_ns_;
+  int64_t used_ns_ = 0;
+  int64_t blocked_us_ = 0;
+};
+
+// Replaces the process image. Returns only on failure. A signal handler may call this.
+void Reexecute(char* const* argv) {
+  // The mask and pending signals survive exec, and a late verdict would kill the new image.
+  signal(VerdictSignal(), SIG_IGN);
+  sigset_t verdict;
+  sigemptyset(&verdict);
+  sigaddset(&verdict, VerdictSignal());
+  pthread_sigmask(SIG_UNBLOCK, &verdict, nullptr);
+  execv("/proc/self/exe", argv);
+}
+
 // Prints a backtrace, because a restart through exec leaves no core dump.
 void WriteBacktrace() {
   std::array<void*, 32> frames{};
@@ -144,6 +209,7 @@ void WriteBacktrace() {
 ApplyWatch::~ApplyWatch() {
   Stop();
   MutexLock lock(file_mu_);
+  Write(rule_.Stop(index_), last_run_.command);
   if (fd_ >= 0) close(fd_);
 }
 
@@ -154,9 +220,10 @@ raft::ApplyMark ApplyWatch::Open(const std::string& dir, uint64_t disk_id,
   last_run_ = datadir::ReadApplyMark(dir, disk_id);
   replay_end_ = last_index;
   trace_end_ = last_run_.replaying ? last_index : 0;
-  if (const raft::ApplyMark& mark = last_run_.mark; mark.failures != 0) {
-    KIWI_LOG(kError, "the last run ended while it applied a command {} failures={} action={}",
-             last_run_.Describe(), mark.failures, mark.stuck ? "hold" : "retry");
+  if (const raft::ApplyMark& mark = last_run_.mark; mark.names_record()) {
+    KIWI_LOG(kError,
+             "the last run ended while it applied a command {} failures={} kills={} action={}",
+             last_run_.Describe(), mark.failures, mark.kills, mark.stuck ? "hold" : "retry");
   }
   return last_run_.mark;
 }
@@ -182,7 +249,9 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     for (const int number : kFatalSignals) {
       sigaction(number, &action, &g_previous_actions[static_cast<size_t>(number)]);
     }
-    sigaction(HangSignal(), &action, nullptr);
+    // A second verdict must not interrupt the handler of the first, which may hold file_mu_.
+    action.sa_flags &= ~SA_NODEFER;
+    sigaction(VerdictSignal(), &action, nullptr);
   });
 
   if (const Status s = thread_.StartLoop("kiwi-watch", [this] { Run(); }); !s.ok())
@@ -195,11 +264,16 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   if (dir_.empty()) return {};
   MutexLock lock(file_mu_);
   rule_ = rule;
+  return StoreIdle();
+}
+
+Status ApplyWatch::StoreIdle() {
+  bound_index_ = rule_.idle.bound.index;
   Status status = OpenAndSync();
   // If the mark could not be written, try to remove the mark file and continue. A stale file could
   // falsely prove that a record was never applied, whereas a missing one only keeps this node from
   // skipping poison records.
-  if (status.ok() || rule.idle.proof || !datadir::RemoveApplyMark(dir_).ok()) return status;
+  if (status.ok() || rule_.idle.promises() || !datadir::RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
   return {};
@@ -221,42 +295,73 @@ Status ApplyWatch::OpenAndSync() {
 
 bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) const {
   if (fd_ < 0) return false;
-  const uint8_t flags = (mark.stuck ? datadir::kMarkStuck : 0) |
-                        (mark.proof ? datadir::kMarkProof : 0) |
+  // Only version 0.9 reads this flag, and it would take a kill with proof for a promise.
+  const bool proof = mark.kills == 0 && mark.bound == mark.position;
+  const uint8_t flags = (mark.stuck ? datadir::kMarkStuck : 0) | (proof ? datadir::kMarkProof : 0) |
                         (replaying_ ? datadir::kMarkReplaying : 0);
   datadir::MarkedCommandName name{};
-  if (mark.failures != 0) command.copy(name.data(), name.size());
+  if (mark.names_record()) command.copy(name.data(), name.size());
   const MarkBytes bytes(disk_id_, mark.position.index, mark.position.record, mark.term,
-                        mark.poison_skip_index, mark.poison_skip_term, mark.failures, flags, name);
+                        mark.poison_skip_index, mark.poison_skip_term, mark.failures, flags, name,
+                        mark.kills, mark.bound.index, mark.bound.record);
   return pwrite(fd_, bytes.view().data(), bytes.view().size(), 0) == std::ssize(bytes.view());
 }
 
-// Does not sync the file, because an advance mark must survive only a crash of the process, not of
-// the machine.
-void ApplyWatch::Mark(const Sample& sample) {
+// Does not sync the file, because the mark that is on disk stays true.
+void ApplyWatch::MarkInAdvance(const Sample& sample) {
   MutexLock lock(file_mu_);
-  if (sample.name == nullptr) {
+  must_withdraw_ = true;
+  const raft::Ending ending = restarts_ ? raft::Ending::kKill : raft::Ending::kStop;
+  Write(rule_.End(sample.position, sample.term, ending), sample.name);
+}
+
+void ApplyWatch::Trace(const char* name) {
+  const raft::RecordPosition position{.index = index_, .record = record_};
+  if (position == last_run_.mark.position) retry_resident_bytes_ = memory::ResidentBytes();
+  MutexLock lock(file_mu_);
+  Write(rule_.End(position, term_, raft::Ending::kTracedKill), name);
+}
+
+void ApplyWatch::Withdraw() {
+  if (dir_.empty()) return;
+  MutexLock lock(file_mu_);
+  if (!rule_.Finish({.index = index_, .record = record_})) {
     Write(rule_.idle, last_run_.command);
-  } else {
-    Write(rule_.Failure(sample.position, sample.term, /*certain=*/false), sample.name);
+  } else if (const Status stored = StoreIdle(); !stored.ok()) {
+    // The stored mark denies that the record has finished, so nobody may see its result.
+    KIWI_LOG(kError, "restarting, because the apply mark cannot be updated error=\"{}\"",
+             stored.message());
+    FlushLog();
+    if (restarts_) Reexecute(restart_argv_.data());
+    _exit(1);
   }
+  must_withdraw_ = index_ >= bound_index_;
 }
 
 // --- the applying thread ---
 
-void ApplyWatch::BeginEntry(raft::LogIndex index, raft::Term term) {
+void ApplyWatch::BeginEntry(const raft::Entry& entry) {
   thread_local const ApplyingThread thread;
   thread_id_.store(thread.id, std::memory_order_relaxed);
   thread_clock_.store(thread.clock, std::memory_order_relaxed);
-  index_.store(index, std::memory_order_relaxed);
-  term_.store(term, std::memory_order_relaxed);
-  tracing_ = index <= trace_end_;
+  index_.store(entry.index, std::memory_order_relaxed);
+  term_.store(entry.term, std::memory_order_relaxed);
+  must_withdraw_.store(WillSync(entry), std::memory_order_relaxed);
+  tracing_ = entry.index <= trace_end_;
+  if (entry.index == last_run_.mark.position.index) [[unlikely]] {
+    tracing_ = true;
+    const bool may_run_script = entry.bytes().find(commands::kLoggedScript) != std::string::npos;
+    retry_entry_bytes_ =
+        kBytesPerDataByte * entry.bytes().size() + (may_run_script ? kScriptBytes : 0);
+  }
   t_applying = this;
 }
 
 void ApplyWatch::EndEntry() {
   t_applying = nullptr;
-  if (tracing_) Mark({});
+  if (!tracing_) return;
+  MutexLock lock(file_mu_);
+  Write(rule_.idle, last_run_.command);
 }
 
 ApplyWatch::Suspension::Suspension()
@@ -266,16 +371,27 @@ ApplyWatch::Suspension::~Suspension() {
   if (name_ != nullptr) t_applying->name_ = name_;
 }
 
-// Handles fatal signals and the watchdog's hang signal. Failed checks and uncaught exceptions, such
+// Handles fatal signals and the watchdog's signal. Failed checks and uncaught exceptions, such
 // as bad_alloc, arrive here as SIGABRT.
 void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
   ApplyWatch* const watch = t_applying;
   const Sample sample = watch != nullptr ? watch->TakeSample() : Sample();
-  const bool hang = number == HangSignal();
-  // Ignore the watchdog's signal if the hung record finished before the signal arrived.
-  if (hang && (sample.name == nullptr || sample.position.index != watch->hung_index_ ||
-               sample.position.record != watch->hung_record_)) {
-    return;
+  const bool judged = number == VerdictSignal();
+  const char* what = "crashed";
+  if (judged) {
+    // Ignore the watchdog's signal if the record finished before the signal arrived.
+    if (sample.name == nullptr || sample.position.index != watch->judged_index_ ||
+        sample.position.record != watch->judged_record_) {
+      return;
+    }
+    const Verdict verdict = watch->verdict_;
+    if (verdict == Verdict::kSlow) {
+      const int error = errno;
+      watch->MarkInAdvance(sample);
+      errno = error;
+      return;
+    }
+    what = verdict == Verdict::kHung ? "hung" : "ran out of memory";
   }
   // Clear this first, so that a second crash inside this handler just ends the process.
   t_applying = nullptr;
@@ -283,13 +399,12 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
     const ShortText where = sample.name != nullptr
                                 ? NameRecord(sample.position, sample.name)
                                 : ShortText("index={}, between commands", sample.position.index);
-    const ShortText what = hang ? ShortText("hung") : ShortText("crashed");
-    WriteBestEffort(STDERR_FILENO, ShortText("{} while applying the log signal={} {}\n",
-                                             what.view(), number, where.view())
-                                       .view());
+    WriteBestEffort(
+        STDERR_FILENO,
+        ShortText("{} while applying the log signal={} {}\n", what, number, where.view()).view());
     if (sample.name != nullptr) watch->Fail(sample);
   }
-  if (hang) _exit(1);
+  if (judged) _exit(1);
   // Pass the signal on to the previous handler, which writes the core dump or a sanitizer's report.
   // A hardware fault recurs when this handler returns; other signals must be raised again.
   sigaction(number, &g_previous_actions[static_cast<size_t>(number)], nullptr);
@@ -299,10 +414,10 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
 void ApplyWatch::Fail(const Sample& sample) {
   file_mu_.Lock();
   const bool marked =
-      Write(rule_.Failure(sample.position, sample.term, /*certain=*/true), sample.name);
+      Write(rule_.End(sample.position, sample.term, raft::Ending::kFailure), sample.name);
   WriteBacktrace();
   // Restart only if the mark was written. Without it, the next run would fail in the same way.
-  if (marked && restarts_) execv("/proc/self/exe", restart_argv_.data());
+  if (marked && restarts_) Reexecute(restart_argv_.data());
 }
 
 // --- the watchdog ---
@@ -336,43 +451,70 @@ void ApplyWatch::Run() {
   }
 }
 
-// Detects a hang by CPU time and by the number of samples, not by wall time. So neither a busy
-// machine nor a paused process looks like a hang.
 void ApplyWatch::Follow(const Sample& sample) {
-  const bool traced = sample.position.index <= trace_end_;
-  if (!traced) Mark(sample);
   const std::string command(NameRecord(sample.position, sample.name).view());
-  // Each restart doubles the limits, so a record that is only slow on this machine eventually
-  // finishes.
-  const uint32_t failures =
-      sample.position == last_run_.mark.position ? last_run_.mark.failures : 0;
-  const int64_t patience = int64_t{1} << std::min(std::max(failures, 1u) - 1, kDoublingsMax);
   const int64_t since_ns = SystemClock().MonotonicNs();
-  const clockid_t clock = thread_clock_;
-  const int64_t begin_ns = ProcessorNs(clock);
-  int64_t used_ns = 0;
-  int64_t blocked_ms = 0;
+  const uint64_t first_bytes = memory::ResidentBytes();
+  HangMeter meter(thread_clock_, Patience(sample));
+  Probe probe;
+  std::optional<bool> marked_as_kill;  // A shutdown turns the mark into that of a stop.
   for (int64_t log_at_ms = kStallMs; Pause() && TakeSample() == sample;) {
-    const Probe probe = probe_();
-    const int64_t before_ns = std::exchange(used_ns, ProcessorNs(clock) - begin_ns);
-    const int64_t look_ms = probe.writes_checkpoint ? kLookMs / kDiskWaitFactor : kLookMs;
-    blocked_ms = used_ns == before_ns ? blocked_ms + look_ms : 0;
-    const bool hangs = used_ns / 1'000'000 / patience > probe.processor_ms_max ||
-                       blocked_ms / patience > std::min(kBlockedMsMax, probe.processor_ms_max);
-    if (hangs && restarts_) {
-      hung_record_ = sample.position.record;
-      hung_index_ = sample.position.index;
-      tgkill(getpid(), thread_id_, HangSignal());
+    const uint64_t data_bytes = probe.data_bytes;
+    probe = probe_();
+    probe.data_bytes = std::max(probe.data_bytes, data_bytes);  // The record may delete its input.
+    const int64_t ms = (SystemClock().MonotonicNs() - since_ns) / 1'000'000 + kLookMs;
+    const uint64_t bytes = memory::ResidentBytes();
+    const bool grown = bytes > first_bytes + kGrownBytes;
+    if (meter.Hangs(probe) && restarts_) {
+      Signal(sample, Verdict::kHung);
+    } else if (grown && restarts_ && OverrunsMemory(sample, probe, bytes, bytes - first_bytes)) {
+      Signal(sample, Verdict::kOutOfMemory);
+    } else if ((grown || ms >= kSlowMs) && marked_as_kill != restarts_.load()) {
+      marked_as_kill = restarts_;
+      Signal(sample, Verdict::kSlow);
     }
 
-    const int64_t ms = (SystemClock().MonotonicNs() - since_ns) / 1'000'000 + kLookMs;
     if (ms >= kStallMs) SetStall(Stall{.command = command, .ms = ms});
     if (ms < log_at_ms) continue;
     KIWI_LOG(kWarn, "a command holds up all writes {} running_ms={}", command, ms);
     log_at_ms = ms + std::min(ms, kStallLogIntervalMsMax);
   }
   SetStall(std::nullopt);
-  if (!traced) Mark({});
+}
+
+// Each failure doubles the limits, so a record that is only slow on this machine eventually
+// finishes.
+int64_t ApplyWatch::Patience(const Sample& sample) const {
+  const uint32_t failures =
+      sample.position == last_run_.mark.position ? last_run_.mark.failures : 0;
+  return int64_t{1} << std::min(std::max(failures, 1u) - 1, kDoublingsMax);
+}
+
+bool ApplyWatch::OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t resident_bytes,
+                                uint64_t grown_bytes) const {
+  {
+    // Without proof the record cannot be skipped anyway, so it gets every chance to fit.
+    MutexLock lock(file_mu_);
+    if (sample.position < rule_.bound) return false;
+  }
+  if (NearMemoryLimit(resident_bytes, grown_bytes)) return true;
+  // The process cannot see every limit. The allowances apply only to a retry after a restart,
+  // because then no client waits for a reply or a message, whose sizes they do not cover.
+  if (sample.position != last_run_.mark.position || retry_resident_bytes_ == 0) return false;
+  const double allowed =
+      kRecordBytesMin + kBytesPerGrowthByte * static_cast<double>(probe.growth_bytes) +
+      static_cast<double>(kBytesPerDataByte * probe.data_bytes + retry_entry_bytes_);
+  const double taken =
+      static_cast<double>(resident_bytes) - static_cast<double>(retry_resident_bytes_);
+  return taken > allowed * static_cast<double>(Patience(sample));
+}
+
+void ApplyWatch::Signal(const Sample& sample, Verdict verdict) {
+  if (dir_.empty()) return;
+  verdict_ = verdict;
+  judged_record_ = sample.position.record;
+  judged_index_ = sample.position.index;
+  tgkill(getpid(), thread_id_, VerdictSignal());
 }
 
 bool ApplyWatch::Pause() { return thread_.Sleep(std::chrono::milliseconds(kLookMs)); }

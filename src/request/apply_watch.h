@@ -1,16 +1,20 @@
-// Detects a crash or a hang while the applier runs a record. It then writes a mark, which names the
-// record, to a file in the data directory, and restarts the process (raft/node/poison_tracker.h).
+// Detects a record that crashes, hangs or exhausts memory while the applier runs it. It then writes
+// a mark, which names the record, to a file in the data directory, and restarts the process
+// (raft/node/poison_tracker.h).
 //
 // The applier publishes its position with a few plain stores per record. If the applying thread
 // crashes, a signal handler reads the position and writes the mark. A watchdog thread samples the
-// position ten times a second, and ends a hang by sending a signal to the applying thread. In both
-// cases the record cannot finish after the mark is written, so the mark proves that this node never
-// applied it.
+// position, and ends a record that overruns its time or memory by sending a signal to the applying
+// thread. In both cases the record cannot finish after the mark is written, so the mark proves that
+// this run has not finished it.
 //
-// The OOM killer runs no handler, so the watchdog also marks a slow record while it is still
-// running. If the process ended while it replayed its log at startup, the next start marks every
-// replayed record before applying it. Such an advance mark is no proof, because the record may have
-// finished.
+// A kill runs no handler, and a shutdown may not wait for the record. So the watchdog also has a
+// slow or growing record marked in advance, by the same signal. That mark is proof too, because
+// EndRecord withdraws it durably before any client can see the result.
+//
+// If the process ended while it replayed its log at startup, the next start traces the replay: it
+// marks every record before applying it. Withdrawing all those marks would take too long, so they
+// add no proof.
 #pragma once
 
 #include <sys/types.h>
@@ -39,10 +43,13 @@ class ApplyWatch {
     raft::LogIndex applied = 0;
     // CPU time limit; a record that stays within its budget needs less.
     int64_t processor_ms_max = 0;
+    int64_t growth_bytes = 0;        // The growth that the budget of a record allows.
+    uint64_t data_bytes = 0;         // The memory of the keyspace.
     bool writes_checkpoint = false;  // A checkpoint is running, so a record may wait for disk.
   };
 
   ApplyWatch() = default;
+  // Stores how far this run has got, so no thread may be applying.
   ~ApplyWatch();
   ApplyWatch(const ApplyWatch&) = delete;
   ApplyWatch& operator=(const ApplyWatch&) = delete;
@@ -53,8 +60,8 @@ class ApplyWatch {
   // Starts the watchdog, and installs the process's signal handlers. Call this at most once, before
   // the first entry. `restart_args` is the argv for the restart after a failure.
   void Start(std::function<Probe()> probe = nullptr, std::vector<std::string> restart_args = {});
-  // Call this at shutdown. A later crash or hang then exits the process instead of restarting it.
-  // Any thread may call this.
+  // Call this at shutdown. A later crash then exits the process instead of restarting it, and an
+  // exit in the middle of a record does not count as a kill. Any thread may call this.
   void CancelRestart() { restarts_ = false; }
   // Stops the watchdog. `probe` is not called afterwards.
   void Stop() { thread_.Stop(); }
@@ -62,14 +69,23 @@ class ApplyWatch {
   // --- for the applying thread; `name` must live as long as the process ---
   // See StateMachine::StoreMark.
   Status Store(const raft::MarkRule& rule) KIWI_EXCLUDES(file_mu_);
-  void BeginEntry(raft::LogIndex index, raft::Term term);
+  // Returns true if a record of this entry will wait for the disk, however quick it is.
+  bool WillSync(const raft::Entry& entry) const { return entry.index >= bound_index_; }
+  void BeginEntry(const raft::Entry& entry);
   void BeginRecord(uint64_t record, const char* name) {
     record_.store(record, std::memory_order_relaxed);
     if (tracing_) [[unlikely]]
-      Mark({.position = {.index = index_, .record = record}, .term = term_, .name = name});
+      Trace(name);
     name_.store(name, std::memory_order_release);
   }
-  void EndRecord() { name_.store(nullptr, std::memory_order_relaxed); }
+  // Call this before the record's locks are released. After a slow record, and once after each
+  // start, it waits for the disk.
+  void EndRecord() {
+    name_.store(nullptr, std::memory_order_relaxed);
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    if (must_withdraw_.load(std::memory_order_relaxed)) [[unlikely]]
+      Withdraw();
+  }
   void EndEntry();
 
   // Suspends the ApplyWatch while the applying thread does work that is not part of the log record,
@@ -102,20 +118,36 @@ class ApplyWatch {
     bool operator==(const Sample&) const = default;
   };
 
+  // The watchdog's finding about a record.
+  enum class Verdict : uint8_t { kSlow, kHung, kOutOfMemory };
+
   static void OnSignal(int number, siginfo_t* info, void* context);
   // Writes a mark saying that the record has certainly failed, and restarts the process. If Fail
   // returns, the process must exit. file_mu_ stays locked, so that nothing overwrites the mark.
   void Fail(const Sample& sample) KIWI_NO_THREAD_SAFETY_ANALYSIS;
+  // Writes the mark for a process that is killed or stopped in the record. A signal handler may
+  // call this.
+  void MarkInAdvance(const Sample& sample) KIWI_EXCLUDES(file_mu_);
+  void Trace(const char* name) KIWI_EXCLUDES(file_mu_);
+  // Replaces a mark that denies that the current record has finished.
+  void Withdraw() KIWI_EXCLUDES(file_mu_);
   Sample TakeSample() const;
   void Run();
   // Watches a slow record until it ends.
   void Follow(const Sample& sample) KIWI_EXCLUDES(mu_, file_mu_);
+  // Returns how many times the usual limits the record may use.
+  int64_t Patience(const Sample& sample) const;
+  // Returns true if the record, which has grown the process by `grown_bytes` to `resident_bytes`,
+  // must be ended.
+  bool OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t resident_bytes,
+                      uint64_t grown_bytes) const KIWI_EXCLUDES(file_mu_);
+  // Makes the applying thread act on the verdict, if it is still in the record.
+  void Signal(const Sample& sample, Verdict verdict);
   // Sleeps until the next sample. Returns false if the thread must stop.
   bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
-  // Writes an advance mark for a record that has not failed yet. A sample without a name clears the
-  // mark.
-  void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
+  // Stores rule_.idle durably, or else removes the mark file unless it holds a promise.
+  Status StoreIdle() KIWI_REQUIRES(file_mu_);
   Status OpenAndSync() KIWI_REQUIRES(file_mu_);
   // Writes the mark file without syncing it. Returns false on failure. A signal handler may call
   // this.
@@ -135,6 +167,12 @@ class ApplyWatch {
 
   // Written by the applying thread.
   bool tracing_ = false;
+  raft::LogIndex bound_index_ = raft::kNoBound.index;  // A copy of rule_.idle.bound.index.
+  std::atomic<bool> must_withdraw_{false};
+  // For the record in which the last run ended: the memory that its entry may need regardless of
+  // the data, and the size of the process when the record began.
+  std::atomic<uint64_t> retry_entry_bytes_{0};
+  std::atomic<uint64_t> retry_resident_bytes_{0};
   std::atomic<raft::LogIndex> index_{0};
   std::atomic<raft::Term> term_{0};
   std::atomic<uint64_t> record_{0};
@@ -150,9 +188,10 @@ class ApplyWatch {
   bool replaying_ KIWI_GUARDED_BY(file_mu_) = true;
   // While set, the watchdog keeps trying to create the mark file.
   std::atomic<bool> file_missing_{false};
-  // The record that the watchdog has found to hang.
-  std::atomic<raft::LogIndex> hung_index_{0};
-  std::atomic<uint64_t> hung_record_{0};
+  // The watchdog's latest verdict, and the record to which it applies.
+  std::atomic<Verdict> verdict_{Verdict::kSlow};
+  std::atomic<raft::LogIndex> judged_index_{0};
+  std::atomic<uint64_t> judged_record_{0};
 
   mutable Mutex mu_;
   std::optional<Stall> stall_ KIWI_GUARDED_BY(mu_);

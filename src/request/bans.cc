@@ -56,7 +56,7 @@ void ApplyUnban(Context& ctx) {
 }
 
 constexpr CommandSpec kBanCommands[] = {
-    Spec("_void", ApplyPoisonSkip, 2, kWrite | kFast | kInternal, kNoKeys,
+    Spec("_void", ApplyPoisonSkip, -2, kWrite | kFast | kInternal, kNoKeys,
          {"", "7.0.0", "O(1)", "Makes all nodes skip an earlier record."}),
     Spec(kUnbanCommand, ApplyUnban, 2, kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "7.0.0", "O(1)", "Lifts the ban on a skipped poison record."}),

@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "base/random.h"
+#include "commands/core/budget.h"
 #include "commands/shared_state.h"
 #include "datadir/disk_reserve.h"
 #include "datadir/scrubber.h"
@@ -79,9 +80,14 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   node.clock = loaded.entry_time;
   node.disk_id = disk_->disk_id();
   node.log_on_disk = disk_->log_on_disk();
-  if (disk_->log_on_disk())
+  if (disk_->log_on_disk()) {
     node.last_run =
         applier_->watch().Open(disk_->path(), disk_->disk_id(), disk_->log().LastIndex());
+    // If the log has a volume of its own, the mark may come from an older copy of the data
+    // directory. Its bound would then deny records that were acknowledged since.
+    if (!options.log_dir.empty() && !node.last_run.names_record())
+      node.last_run.bound = raft::kNoBound;
+  }
   node.core.random_seed = EntropySeed();
   node.core.term_entry = [this] {
     return keyspace_->settled() ? nullptr : datadir::EncodeFirstEntry(first_commands_);
@@ -125,6 +131,8 @@ void Engine::StartWatch(std::vector<std::string> restart_args) {
     const double ns = kHangNsMin + kHangNsPerWork * work + kHangNsPerByte * bytes;
     return ApplyWatch::Probe{.applied = node->applied_index(),
                              .processor_ms_max = static_cast<int64_t>(ns / 1e6),
+                             .growth_bytes = commands::Budget(*keyspace).growth_left(),
+                             .data_bytes = keyspace->memory_bytes(),
                              .writes_checkpoint = node->checkpoints().stats().running};
   };
   if (!disk_->log_on_disk()) restart_args.clear();

@@ -41,6 +41,7 @@ void Cron::Tick() {
         [this](const request::Batch& b) { return !parts_.path.admission.Serves(b); });
   parts_.path.slot_waits.EndOverdue();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
+  if (parts_.engine->node().poison().TakeRetry()) parts_.hooks.request_restart();
   parts_.membership.Tick();
   parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();

@@ -246,8 +246,8 @@ config::Rows FaultRows(FaultOptions& o) {
            "Empty: the real boot id."),
       Bool("fault.poison", &o.poison, "no", 0,
            "Hang or crash while applying a write that has the argument poison:hang, poison:spin, "
-           "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc or "
-           "poison:kill. Needs fault.enabled."),
+           "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc, "
+           "poison:leak or poison:kill. Needs fault.enabled."),
       Int("fault.probability-percent", &o.probability_percent, "100", 1, 100, 0,
           "Percentage of messages affected by a delay, drop, duplicate or reorder fault if "
           "FAULT.INJECT names no probability. The options below are defaults for its amount."),

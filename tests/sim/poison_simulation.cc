@@ -13,18 +13,23 @@
 namespace kiwi::sim {
 namespace {
 
+using raft::Ending;
 using raft::RecordPosition;
 
 class PoisonSimulation {
  public:
   PoisonSimulation(uint64_t seed, PoisonCounts* counts) : random_(seed), counts_(*counts) {
     nodes_.resize(1 + random_.Below(4));
+    const uint64_t level = random_.OneIn(2) ? raft::kPoisonDropLevel : raft::kBaseFeatureLevel;
     for (size_t i = 0; i < nodes_.size(); ++i) {
       nodes_[i].id = i + 1;
       const bool learner = i > 0 && random_.OneIn(4);
       (learner ? membership_.learners : membership_.voters).push_back(i + 1);
+      membership_.members.emplace_back().id = i + 1;
+      membership_.members.back().feature_level = level;
     }
     for (uint64_t& rarity : rarities_) rarity = random_.OneIn(2) ? 40 : 4000;
+    harmless_ = random_.OneIn(6);
   }
 
   void Run() {
@@ -39,11 +44,12 @@ class PoisonSimulation {
  private:
   enum Fault : uint8_t { kKill, kLoseLog, kRemove, kConsent, kFaults };
   // How a record behaves on a node: `percent` is its chance to fail. A silent record gets the
-  // process killed, so no signal handler runs.
+  // process killed instead. A node may be killed or stopped in any slow record.
   struct Nature {
     uint64_t percent = 0;
     raft::NodeId immune = raft::kNoNode;
     bool silent = false;
+    bool slow = false;
   };
   struct LogEntry {
     raft::Entry entry;
@@ -53,6 +59,7 @@ class PoisonSimulation {
   struct State {
     raft::LogIndex applied = 0;
     std::set<RecordPosition> skipped;
+    raft::LogIndex drop_end = 0;
   };
   struct Node {
     raft::NodeId id = raft::kNoNode;
@@ -65,12 +72,15 @@ class PoisonSimulation {
     State checkpoint;
     // State that a restart clears.
     raft::PoisonTracker tracker;
+    raft::MarkRule rule;
+    raft::LogIndex last_applied = 0;  // The last entry that this run has applied itself.
     State state;
-    std::set<RecordPosition> to_skip;
+    std::map<RecordPosition, raft::PoisonSkip> to_skip;
     std::map<raft::NodeId, raft::PoisonReport> reports;
   };
 
   bool Happens(Fault fault) { return !healing_ && random_.OneIn(rarities_[fault]); }
+  bool BackOffEnds(const Node& node) { return random_.OneIn(10u << std::min(node.mark.kills, 7u)); }
   const LogEntry& At(raft::LogIndex index) const { return log_[index - 1]; }
   bool IsMember(const Node& node) const { return membership_.HasRole(node.id); }
   bool IsVoter(raft::NodeId id) const { return std::ranges::count(membership_.voters, id) != 0; }
@@ -81,7 +91,8 @@ class PoisonSimulation {
       if (!node.retired && random_.OneIn(4)) Start(node);
       return;
     }
-    if (Happens(kKill)) return Stop(node);
+    if (Happens(kKill)) return random_.OneIn(2) ? Stop(node) : StopInOrder(node);
+    if (node.tracker.report().retries && BackOffEnds(node)) return StopInOrder(node);
     if (Happens(kLoseLog)) return LoseLog(node);
     if (leader_ == nullptr) return Elect(node);
     if (&node == leader_ && random_.OneIn(3)) return Lead();
@@ -96,6 +107,7 @@ class PoisonSimulation {
   void Start(Node& node) {
     node.up = true;
     node.state = node.checkpoint;
+    node.last_applied = 0;
     node.to_skip.clear();
     node.reports.clear();
     node.tracker =
@@ -103,7 +115,15 @@ class PoisonSimulation {
     StoreMark(node);
   }
 
-  static void StoreMark(Node& node) { node.mark = node.tracker.rule().idle; }
+  static void StoreMark(Node& node) {
+    node.rule = node.tracker.rule(node.state.applied);
+    node.mark = node.rule.idle;
+  }
+
+  void StopInOrder(Node& node) {
+    node.mark = node.rule.Stop(node.last_applied);
+    Stop(node);
+  }
 
   void Stop(Node& node) {
     node.up = false;
@@ -138,10 +158,11 @@ class PoisonSimulation {
       const LogEntry& next = At(tracker.seen() + 1);
       if (next.removed == node.id) tracker.OnRemoved();
       if (tracker.OnCommitted(next.entry, node.state.applied)) StoreMark(node);
-      if (const auto position = raft::ReadPoisonSkip(next.entry)) {
-        node.to_skip.insert(*position);
+      if (const auto skip = raft::ReadPoisonSkip(next.entry)) {
+        node.to_skip[skip->position] = *skip;
         counts_.executed_poison += tracker.report().executed_poison;
-        if (position->index <= node.state.applied && node.state.skipped.contains(*position))
+        if (skip->position.index <= node.state.applied &&
+            node.state.skipped.contains(skip->position))
           throw Violation(
               "poison: a node that has skipped a record reports that it has executed it");
       }
@@ -152,29 +173,38 @@ class PoisonSimulation {
     for (uint64_t i = 0; i < next.records.size(); ++i) {
       if (!ApplyRecord(node, {.index = next.entry.index, .record = i})) return Stop(node);
     }
-    node.state.applied = next.entry.index;
-    const auto position = raft::ReadPoisonSkip(next.entry);
-    if (position && !node.state.skipped.contains(*position))
+    node.last_applied = node.state.applied = next.entry.index;
+    const auto skip = raft::ReadPoisonSkip(next.entry);
+    if (skip && !node.state.skipped.contains(skip->position))
       throw Violation("poison: a node serves the effect of a skipped record");
   }
 
-  // Returns false if the node fails in the record.
+  // Returns false if the run ends in the record.
   bool ApplyRecord(Node& node, RecordPosition position) {
-    if (node.to_skip.contains(position)) {
+    if (const auto skip = node.to_skip.find(position); skip != node.to_skip.end()) {
       node.state.skipped.insert(position);
+      node.state.drop_end = std::max(node.state.drop_end, skip->second.drop_end);
       return true;
     }
+    if (position.index < node.state.drop_end) return true;
     const Nature& nature = At(position.index).records[position.record];
     const bool fails = node.id != nature.immune && random_.Below(100) < nature.percent;
-    // The mark of a slow record is written in advance, and a kill may come before it is cleared.
-    const bool killed_after = !fails && nature.percent != 0 && !healing_ && random_.OneIn(3);
-    if (!fails) finished_.insert(position);
-    if (!fails && proven_.contains(position))
+    const auto end = [&](Ending ending) {
+      node.mark = node.rule.End(position, At(position.index).entry.term, ending);
+      return false;
+    };
+    if (fails && !nature.silent) return end(Ending::kFailure);
+    if (fails) return end(random_.OneIn(2) ? Ending::kKill : Ending::kTracedKill);
+    const bool interrupted = nature.slow && !healing_ && random_.OneIn(2);
+    if (interrupted && !random_.OneIn(3))
+      return end(random_.OneIn(3) ? Ending::kStop : Ending::kKill);
+
+    if (node.rule.Finish(position)) node.mark = node.rule.idle;
+    finished_.insert(position);
+    if (proven_.contains(position))
       throw Violation("poison: a node finishes a record that is skipped without consent");
-    if (!fails && !killed_after) return true;
-    node.mark = node.tracker.rule().Failure(position, At(position.index).entry.term,
-                                            /*certain=*/fails && !nature.silent);
-    return false;
+    // A kill may come before the mark of a traced record is cleared.
+    return !interrupted || end(Ending::kTracedKill);
   }
 
   static raft::PoisonReport ReportOf(const Node& node) {
@@ -247,12 +277,15 @@ class PoisonSimulation {
     LogEntry next;
     next.records.resize(1 + random_.Below(2));
     for (Nature& nature : next.records) {
-      if (!random_.OneIn(6)) continue;
+      nature.slow = random_.OneIn(8);
+      if (harmless_ || !random_.OneIn(6)) continue;
       nature = {.percent = random_.OneIn(2) ? 100u : 70u,
                 .immune = random_.OneIn(3) ? 1 + random_.Below(nodes_.size()) : raft::kNoNode,
-                .silent = random_.OneIn(6)};
+                .silent = random_.OneIn(6),
+                .slow = random_.OneIn(2)};
     }
-    if (removal_ != 0) next.records.back() = {.percent = 100, .immune = At(removal_).removed};
+    if (removal_ != 0 && !harmless_)
+      next.records.back() = {.percent = 100, .immune = At(removal_).removed};
     Append(std::move(next));
   }
 
@@ -285,18 +318,34 @@ class PoisonSimulation {
     }
     if (leader.tracker.seen() != log_.size()) return;
     if (verdict.obstacle.empty()) {
-      if (finished_.contains(hold.position))
-        throw Violation("poison: a finished record is skipped without consent");
-      proven_.insert(hold.position);
+      NoteProven(hold.position, verdict.drops_later);
       ++counts_.skipped;
     } else {
-      if (!verdict.ahead.empty() || !(Happens(kConsent) || (healing_ && random_.OneIn(30)))) return;
+      if (harmless_ || !verdict.ahead.empty() ||
+          !(Happens(kConsent) || (healing_ && random_.OneIn(30))))
+        return;
       if (leader.tracker.report().stuck.index == 0) return Salvage();
       ++counts_.consented;
     }
     LogEntry next;
-    next.entry.data = raft::MakePoisonSkip(hold.position);
+    next.entry.data =
+        raft::MakePoisonSkip(hold.position, verdict.obstacle.empty() && verdict.drops_later);
     Append(std::move(next));
+  }
+
+  // Checks and records an automatic skip, whose entry is the next in the log.
+  void NoteProven(RecordPosition position, bool drops_later) {
+    if (harmless_) throw Violation("poison: a harmless record is skipped");
+    if (finished_.lower_bound(position) != finished_.end())
+      throw Violation("poison: a finished record is skipped without consent");
+    for (const LogEntry& logged : log_) {
+      const auto skip = raft::ReadPoisonSkip(logged.entry);
+      if (skip && skip->position < position && position.index < skip->drop_end)
+        throw Violation("poison: a queued record causes another outage");
+    }
+    if (drops_later != (membership_.FeatureLevel() >= raft::kPoisonDropLevel))
+      throw Violation("poison: a skip does not match the feature level");
+    proven_.insert(position);
   }
 
   // Every voter has executed the skipped record. A restart heals one whose checkpoint is older than
@@ -305,8 +354,9 @@ class PoisonSimulation {
     const auto poison_on_disk = [this](raft::NodeId id) {
       const State& state = nodes_[id - 1].checkpoint;
       return std::ranges::any_of(log_, [&](const LogEntry& logged) {
-        const auto position = raft::ReadPoisonSkip(logged.entry);
-        return position && position->index <= state.applied && !state.skipped.contains(*position);
+        const auto skip = raft::ReadPoisonSkip(logged.entry);
+        return skip && skip->position.index <= state.applied &&
+               !state.skipped.contains(skip->position);
       });
     };
     lost_ = lost_ || std::ranges::all_of(membership_.voters, poison_on_disk);
@@ -323,6 +373,7 @@ class PoisonSimulation {
   PoisonCounts& counts_;
   uint64_t rarities_[kFaults] = {};
   bool healing_ = false;
+  bool harmless_ = false;  // No record fails, and there is no operator.
   // An operator has skipped a record that the checkpoints of all voters contain.
   bool lost_ = false;
   std::vector<Node> nodes_;

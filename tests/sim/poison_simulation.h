@@ -1,6 +1,6 @@
-// Simulates clusters in which records crash, hang or exhaust the memory of some or all nodes. It
-// runs the real PoisonTracker and JudgePoison. Raft itself is modelled as a single log, of which
-// each node has a prefix.
+// Simulates clusters in which records crash, hang or exhaust the memory of some or all nodes, and
+// in which nodes are killed or stopped in the middle of a record. It runs the real PoisonTracker
+// and JudgePoison. Raft itself is modelled as a single log, of which each node has a prefix.
 #pragma once
 
 #include <cstdint>
@@ -14,8 +14,9 @@ struct PoisonCounts {
   uint64_t executed_poison = 0;
 };
 
-// Throws Violation if a finished record is skipped without consent, if a node serves the effect of
-// a skipped record, or if the healed cluster makes no progress.
+// Throws Violation if a finished record is skipped or dropped without consent, if a node serves the
+// effect of a skipped record, if queued poison records cost several outages, or if the healed
+// cluster makes no progress. Kills and stops alone must need no operator, and skip nothing.
 void SimulatePoison(uint64_t seed, PoisonCounts* counts);
 
 }  // namespace kiwi::sim

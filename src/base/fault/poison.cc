@@ -1,12 +1,15 @@
 #include "base/fault/poison.h"
 
 #include <alloca.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include <chrono>
 #include <csignal>
 #include <cstdio>
 #include <new>
+#include <thread>
 
 #include "base/check.h"
 
@@ -25,6 +28,15 @@ namespace {
   for (;;) *static_cast<volatile char*>(alloca(1024)) = 0;
 }
 
+void LeakUntilKilled() {
+  for (int megabytes = 0; megabytes < 256; ++megabytes) {
+    (void)mmap(nullptr, 1 << 20, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE,
+               -1, 0);
+    std::this_thread::sleep_for(std::chrono::milliseconds(4));
+  }
+  raise(SIGKILL);
+}
+
 }  // namespace
 
 void RunPoison(std::span<const std::string_view> args) {
@@ -38,6 +50,7 @@ void RunPoison(std::span<const std::string_view> args) {
     if (effect == "hang") Hang();
     if (effect == "spin") Spin();
     if (effect == "kill") raise(SIGKILL);
+    if (effect == "leak") LeakUntilKilled();
     if (effect == "segfault") raise(SIGSEGV);
     if (effect == "stack-overflow") OverflowStack();
     if (effect == "bad-alloc") throw std::bad_alloc();

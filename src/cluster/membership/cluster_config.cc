@@ -201,7 +201,7 @@ Status ClusterConfig::PresumeNewestUsers() {
   // commands that need a permission until it has applied the whole log, unless a record stops it.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
-      last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.failures != 0) {
+      last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.names_record()) {
     const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());

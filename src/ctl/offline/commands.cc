@@ -252,7 +252,7 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
   Print(fmt::format("encryption keys={}\n", storage::KeyNames(node->label().keys)),
         {{"encryption_keys", storage::KeyNames(node->label().keys)}});
   const datadir::StoredMark last_run = datadir::ReadApplyMark(source.path, node->label().disk_id);
-  if (last_run.mark.failures != 0)
+  if (last_run.mark.names_record())
     Print(fmt::format("the last run ended while it applied a command {}\n", last_run.Describe()),
           {{"ended_while_applying", last_run.Describe()}});
   faults->Add(datadir::ReadIdentity(source.path).status());
@@ -522,7 +522,7 @@ class Rebuild {
     KIWI_RETURN_IF_ERROR(CheckLogContinues(log, meta_.index));
     KIWI_RETURN_IF_ERROR(
         ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
-          if (const auto position = raft::ReadPoisonSkip(entry)) SkipPoison(*position);
+          if (const auto skip = raft::ReadPoisonSkip(entry)) SkipPoison(*skip);
           return ForEachCommand(entry, [](const auto& command) { return CheckKnown(command); });
         }));
     KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
@@ -545,10 +545,10 @@ class Rebuild {
   const std::string& left_out() const { return left_out_; }
 
  private:
-  void SkipPoison(raft::RecordPosition position) {
-    applier_.SkipPoison(position);
-    if (position.index <= meta_.index)
-      PrintWarning("the checkpoint contains the skipped poison record " + position.ToString());
+  void SkipPoison(const raft::PoisonSkip& skip) {
+    applier_.SkipPoison(skip);
+    if (skip.position.index <= meta_.index)
+      PrintWarning("the checkpoint contains the skipped poison record " + skip.position.ToString());
   }
 
   void RecordLeftOut() {

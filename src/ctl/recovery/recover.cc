@@ -363,10 +363,11 @@ Status CheckNotStuck(ClusterClientOptions options) {
     return {};
   return RefuseRecovery(fmt::format(
       "{}\n"
-      "If a node has finished the record, its client may have received a reply.\n"
-      "Skipping it then undoes an acknowledged write, and later commands may give\n"
-      "different results from those that their clients saw.\n"
-      "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
+      "Skipping the record may undo an acknowledged write: if a node has finished it,\n"
+      "its client may have received a reply, and later commands may have used its result.\n"
+      "Retry it first, which loses nothing. Start the members that are down. Restart\n"
+      "those that cannot prove that they never finished it, with more memory or a fixed\n"
+      "build. A node that was killed retries by itself. See docs/guides/poison.md.\n"
       "To skip the record: {} recover --skip-poison {}",
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }

@@ -81,7 +81,7 @@
   X(kDeadlineMeansLost, "a write is retried when its deadline passes")                            \
   X(kProofWithoutBound, "a crash proves that no earlier run has finished the record")             \
   X(kProofFromLostLog, "the end of a truncated log bounds what the node has finished")            \
-  X(kProofFromKill, "the mark of a slow record proves that it did not finish")                    \
+  X(kProofFromKill, "a mark that is not withdrawn proves that a record is unfinished")            \
   X(kPromiseBroken, "a node with proof tries the record again after a restart")                   \
   X(kPoisonSkipIgnoresSilent, "a member that does not report is not waited for")                  \
   X(kPoisonSkipIgnoresLearners, "only voters are asked")                                          \

@@ -207,8 +207,8 @@ void ApplyScheduler::Track(const Entry& entry) {
   if (!tracker_.OnCommitted(entry, parts_.applied->index())) [[likely]]
     return;
   mark_stored_ = false;
-  if (const std::optional<RecordPosition> skipped = ReadPoisonSkip(entry))
-    parts_.machine->SkipPoison(*skipped);
+  if (const std::optional<PoisonSkip> skip = ReadPoisonSkip(entry))
+    parts_.machine->SkipPoison(*skip);
   if (const RecordPosition stuck = tracker_.report().stuck; stuck.index == entry.index)
     tracker_.SetRecord(parts_.machine->Summarize(entry, stuck.record));
 }
@@ -235,7 +235,7 @@ Status ApplyScheduler::StoreMark() {
   } else if (!tracker_.log_complete()) {
     tracker_.OnLogComplete(parts_.log->LastIndex());
   }
-  Status status = parts_.machine->StoreMark(tracker_.rule());
+  Status status = parts_.machine->StoreMark(tracker_.rule(parts_.applied->index()));
   mark_stored_ = status.ok();
   parts_.poison->Publish(tracker_, mark_stored_);
   return status;

@@ -37,10 +37,12 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
 }
 
 // The command's name, _void, is stored in logs and so cannot change.
-std::string EncodePoisonSkip(std::string_view position) {
-  const std::string_view args[] = {"_void", position};
+std::string EncodePoisonSkip(std::string_view position, bool drops_later) {
+  std::vector<std::string_view> args = {"_void", position};
+  if (drops_later) args.insert(args.begin() + 1, "from");
   std::string data;
-  AppendEnvelope({.time = {}}, &data);
+  AppendEnvelope({.feature_level = drops_later ? kPoisonDropLevel : kBaseFeatureLevel, .time = {}},
+                 &data);
   AppendCommand(/*db=*/0, args, &data);
   return data;
 }
@@ -61,19 +63,27 @@ std::string RecordPosition::ToString() const {
   return std::to_string(index) + ":" + std::to_string(record);
 }
 
-Payload MakePoisonSkip(RecordPosition position) {
-  return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString()));
+Payload MakePoisonSkip(RecordPosition position, bool drops_later) {
+  return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString(), drops_later));
 }
 
 // This runs for every entry, so it recognises a poison-skip entry by its fixed prefix instead of
 // decoding it.
-std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry) {
-  static const std::string kWithoutPosition = EncodePoisonSkip("");
-  const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);
-  if (entry.type != EntryType::kNormal || !entry.bytes().starts_with(prefix)) return std::nullopt;
-  std::string_view in = entry.bytes().substr(prefix.size());
-  std::string_view position;
-  return GetLengthPrefixed(&in, &position) ? RecordPosition::Parse(position) : std::nullopt;
+std::optional<PoisonSkip> ReadPoisonSkip(const Entry& entry) {
+  static const std::string kWithoutPosition[] = {EncodePoisonSkip("", false),
+                                                 EncodePoisonSkip("", true)};
+  if (entry.type != EntryType::kNormal) return std::nullopt;
+  for (const bool drops_later : {false, true}) {
+    std::string_view prefix = kWithoutPosition[drops_later ? 1 : 0];
+    prefix.remove_suffix(1);
+    if (!entry.bytes().starts_with(prefix)) continue;
+    std::string_view in = entry.bytes().substr(prefix.size());
+    std::string_view text;
+    if (!GetLengthPrefixed(&in, &text)) break;
+    if (const std::optional<RecordPosition> position = RecordPosition::Parse(text))
+      return PoisonSkip{.position = *position, .drop_end = drops_later ? entry.index : 0};
+  }
+  return std::nullopt;
 }
 
 void AppendEnvelope(const Envelope& envelope, std::string* out) {

@@ -131,12 +131,25 @@ struct RecordPosition {
   friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
 };
 
-// Returns the payload of an entry that makes all nodes skip the poison record at `position`
-// (poison_tracker.h). The entry has no timestamp, because the leader has not applied the preceding
-// entries.
-Payload MakePoisonSkip(RecordPosition position);
-// Returns the poison record that `entry` tells all nodes to skip, or nullopt for any other entry.
-std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry);
+// The decision to skip a poison record (poison_tracker.h).
+struct PoisonSkip {
+  RecordPosition position;
+  // The later records of clients are dropped too, in all entries before this index. 0: none are.
+  LogIndex drop_end = 0;
+
+  friend bool operator==(const PoisonSkip&, const PoisonSkip&) = default;
+};
+
+// From this feature level on, a skip entry can drop the records between the poison record and
+// itself.
+inline constexpr uint64_t kPoisonDropLevel = 2;
+
+// Returns the payload of an entry that makes all nodes skip the poison record at `position`.
+// `drops_later` needs kPoisonDropLevel. The entry has no timestamp, because the leader has not
+// applied the preceding entries.
+Payload MakePoisonSkip(RecordPosition position, bool drops_later = false);
+// Returns what `entry` tells all nodes to skip, or nullopt if it is not a skip entry.
+std::optional<PoisonSkip> ReadPoisonSkip(const Entry& entry);
 
 // Reads records in order. Views point into the input. Reuse a reader to avoid allocations.
 class RecordReader {

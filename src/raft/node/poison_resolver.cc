@@ -1,5 +1,8 @@
 #include "raft/node/poison_resolver.h"
 
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
 #include <chrono>
 #include <thread>
 #include <utility>
@@ -14,6 +17,10 @@ constexpr int64_t kReportIntervalNs = 50'000'000;
 constexpr int64_t kReportLifeNs = 2'000'000'000;
 constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
+// Returns how long a node waits after so many kills in one record: 2 s after the second, and twice
+// as long after each further one, up to about four minutes.
+int64_t BackOffNs(uint32_t kills) { return int64_t{500'000'000} << std::min(kills, 9u); }
+
 // Returns true if this node leads, and has applied or skipped every entry of its log. It has then
 // committed an entry of its term, knows all memberships, and has no skip entry pending.
 bool LeadsAndHasSeenAll(const Core& core) {
@@ -25,9 +32,10 @@ bool LeadsAndHasSeenAll(const Core& core) {
 void PoisonResolver::Publish(const PoisonTracker& tracker, bool mark_stored) {
   MutexLock lock(mu_);
   hold_ = tracker.hold();
+  if (hold_ && retry_at_ns_ == 0) retry_at_ns_ = clock_->MonotonicNs() + BackOffNs(hold_->kills);
   report_ = tracker.report();
   report_.disk_id = options_.disk_id;
-  report_.proof = report_.proof && mark_stored;
+  report_.promise = report_.promise && mark_stored;
   poison_skip_index_ = tracker.poison_skip_index();
   if (holds_.exchange(hold_.has_value()) && !hold_)
     KIWI_LOG(kInfo, "this node applies commands again applied={}", applied_->index());
@@ -91,7 +99,7 @@ void PoisonResolver::Resolve(Core& core) {
     (void)core.TransferLeadership(verdict.ahead[handovers_++ % verdict.ahead.size()]);
   }
   if (!LeadsAndHasSeenAll(core) || !verdict.obstacle.empty()) return;
-  if (core.Propose(MakePoisonSkip(hold_->position)).ok()) {
+  if (core.Propose(MakePoisonSkip(hold_->position, verdict.drops_later)).ok()) {
     KIWI_LOG(kWarn, "skipping a poison record that no member has finished position={} command={}",
              hold_->position.ToString(), hold_->record.command);
   }
@@ -108,7 +116,9 @@ Status PoisonResolver::ProposeWithConsent(Core& core, RecordPosition position) {
     return {StatusCode::kInvalidArgument,
             verdict.obstacle + ", so the record is no poison; that node will lead"};
   }
+  if (retry_taken_) return {StatusCode::kBusy, "this node restarts to try the record again"};
   KIWI_RETURN_IF_ERROR(core.Propose(MakePoisonSkip(position)).status());
+  retry_at_ns_ = std::max(retry_at_ns_, clock_->MonotonicNs() + options_.outcome_wait_ns());
   KIWI_LOG(kWarn,
            "skipping a poison record with an operator's consent position={} command={} risk=\"{}\"",
            position.ToString(), hold_->record.command, verdict.obstacle);
@@ -128,6 +138,16 @@ Status PoisonResolver::SkipPoison(RecordPosition position) {
   return {};
 }
 
+bool PoisonResolver::TakeRetry() {
+  if (!holds() || needs_snapshot()) return false;
+  MutexLock lock(mu_);
+  if (!report_.retries || clock_->MonotonicNs() < retry_at_ns_ || std::exchange(retry_taken_, true))
+    return false;
+  KIWI_LOG(kWarn, "restarting to retry the record in which this node was killed position={}",
+           report_.stuck.ToString());
+  return true;
+}
+
 std::string PoisonResolver::StuckAt() const {
   MutexLock lock(mu_);
   return report_.stuck.index == 0 ? "" : report_.stuck.ToString();
@@ -140,10 +160,20 @@ std::string PoisonResolver::Explain() const {
     return "this node has executed a poison record that its cluster has skipped, and waits for a "
            "snapshot";
   const std::string& command = hold_->record.command;
-  return "this node is stuck at the record " + report_.stuck.ToString() +
-         (command.empty() ? "" : " (" + command + ")") + ", in which it has failed repeatedly" +
-         (obstacle_.empty() ? ""
-                            : ". The cluster does not skip it automatically, because " + obstacle_);
+  const std::string stuck = "this node is stuck at the record " + report_.stuck.ToString() +
+                            (command.empty() ? "" : " (" + command + ")");
+  if (report_.retries) {
+    const int64_t wait_s =
+        std::max<int64_t>(retry_at_ns_ - clock_->MonotonicNs(), 0) / 1'000'000'000;
+    return fmt::format("{}, in which it was killed {} times. It {}", stuck, hold_->kills,
+                       needs_snapshot() ? "waits for a snapshot from the leader"
+                                        : fmt::format("tries again by itself in {} s", wait_s + 1));
+  }
+  return stuck + ", in which it has failed repeatedly" +
+         (obstacle_.empty()
+              ? ""
+              : ". The cluster does not skip it automatically, because " + obstacle_) +
+         (report_.promise ? "" : ". Restart this node to try the record again");
 }
 
 }  // namespace kiwi::raft

@@ -1,6 +1,7 @@
 // Gets this node past a poison record that has stopped its applier (poison_tracker.h). The resolver
 // exchanges reports with the other members, and acts on them: a leader logs a skip entry or
-// transfers the leadership, and a follower asks for a snapshot.
+// transfers the leadership, and a follower asks for a snapshot. A node that was merely killed
+// retries the record after a back-off.
 #pragma once
 
 #include <atomic>
@@ -54,6 +55,9 @@ class PoisonResolver {
   // Returns true if only a snapshot can get this node past the poison record. The host then sets
   // StateTrust::kReplace.
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
+  // Returns true, once, when the back-off of a node that was killed in a record is over. The host
+  // must then restart the node, which retries the record.
+  bool TakeRetry() KIWI_EXCLUDES(mu_);
   // Returns the position of the record at which this node is stuck, or an empty string.
   std::string StuckAt() const KIWI_EXCLUDES(mu_);
   // Returns a message for the operator that explains why this node has stopped applying commands,
@@ -92,6 +96,8 @@ class PoisonResolver {
   LogIndex poison_skip_index_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<NodeId, Heard> heard_ KIWI_GUARDED_BY(mu_);
   std::string obstacle_ KIWI_GUARDED_BY(mu_);
+  int64_t retry_at_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Valid if hold_->kills is not 0.
+  bool retry_taken_ KIWI_GUARDED_BY(mu_) = false;
 };
 
 }  // namespace kiwi::raft

@@ -1,7 +1,6 @@
 #include "raft/node/poison_tracker.h"
 
 #include <algorithm>
-#include <limits>
 
 #include "raft/core/message.h"
 #include "raft/core/mutants.h"
@@ -10,10 +9,9 @@
 namespace kiwi::raft {
 namespace {
 
-// A node counts as stuck after this many consecutive failures. One failure is not enough, because
+// A node counts as stuck after this many failures, or this many kills. One is not enough, because
 // the record may not have caused it.
-constexpr uint32_t kFailuresMax = 2;
-constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
+constexpr uint32_t kAttemptsMax = 2;
 
 // Returns true if the entry may remove a member or replace its disk: a kRemove or kAddLearner step,
 // or the end of a joint configuration.
@@ -38,24 +36,42 @@ std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, co
   if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";
   if (report->stuck != own.stuck || report->term != own.term) return "has not failed in it";
-  if (report->proof || KIWI_MUTANT(kPoisonSkipWithoutProof)) return "";
+  if (report->retries) return "was killed in it, and will try it again";
+  if (report->promise || KIWI_MUTANT(kPoisonSkipWithoutProof)) return "";
   return "cannot prove that it has never finished it";
 }
 
 }  // namespace
 
-ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
+ApplyMark MarkRule::End(RecordPosition position, Term term, Ending ending) const {
   ApplyMark mark = idle;
-  // Decide whether this failure repeats the last run's. A crash (`certain`) counts as a repeat if
-  // it is at or before the last run's record, because memory may run out at a different record each
-  // time. Being killed during a slow record counts only if it is the same record.
-  const bool again = certain ? position <= last_run.position : position == last_run.position;
   mark.position = position;
   mark.term = term;
-  mark.failures = again ? last_run.failures + 1 : 1;
-  mark.stuck = mark.failures >= kFailuresMax;
-  mark.proof = (certain || KIWI_MUTANT(kProofFromKill)) &&
-               (position >= bound || KIWI_MUTANT(kProofWithoutBound));
+  if (ending == Ending::kFailure) {
+    // A failure before the last run's record is a repeat too, because memory may run out at a
+    // different record each time.
+    mark.failures = position <= last_run.position ? last_run.failures + 1 : 1;
+    mark.stuck = mark.failures >= kAttemptsMax;
+  } else {
+    const bool again = position == last_run.position;
+    mark.failures = again ? last_run.failures : 0;
+    if (ending != Ending::kStop) mark.kills = again ? last_run.kills + 1 : 1;
+    mark.stuck = mark.kills >= kAttemptsMax;
+  }
+  if (ending != Ending::kTracedKill || KIWI_MUTANT(kProofFromKill))
+    mark.bound = KIWI_MUTANT(kProofWithoutBound) ? position : std::max(bound, position);
+  return mark;
+}
+
+bool MarkRule::Finish(RecordPosition position) {
+  if (position < bound) return false;
+  idle.bound = kNoBound;
+  return true;
+}
+
+ApplyMark MarkRule::Stop(LogIndex last) const {
+  ApplyMark mark = idle;
+  if (!mark.promises()) mark.bound = std::max(bound, {.index = last + 1});
   return mark;
 }
 
@@ -69,6 +85,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
                           const std::map<NodeId, PoisonReport>& reports) {
   const PoisonReport& own = reports.at(self);
   PoisonVerdict verdict;
+  verdict.drops_later = membership.FeatureLevel() >= kPoisonDropLevel;
   for (const auto* const ids :
        {&membership.voters, &membership.voters_outgoing, &membership.learners}) {
     if (ids == &membership.learners && KIWI_MUTANT(kPoisonSkipIgnoresLearners)) break;
@@ -117,15 +134,18 @@ PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogInd
       poison_skip_term_(last_run.poison_skip_term),
       stuck_(last_run.stuck && last_run.position.index > applied) {
   OnLogComplete(last_index);
+  bound_ = std::min(bound_, last_run.bound);
   if (!log_complete) OnLogIncomplete();
-  if (last_run.proof) bound_ = last_run.position;
 }
 
-MarkRule PoisonTracker::rule() const {
+MarkRule PoisonTracker::rule(LogIndex applied) const {
   MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
-  // The next run stays stuck only if this node may have told its peers that it never finished the
-  // record (`proof`). Otherwise a restart retries the record, perhaps with more memory.
-  rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
+  // The next run stays stuck only if this node has promised. Otherwise a restart retries the
+  // record, perhaps with more memory.
+  if (!rule.idle.promises() || KIWI_MUTANT(kPromiseBroken)) {
+    rule.idle.stuck = false;
+    rule.idle.bound = applied < bound_.index ? bound_ : kNoBound;
+  }
   rule.idle.poison_skip_index = poison_skip_index_;
   rule.idle.poison_skip_term = poison_skip_term_;
   return rule;
@@ -134,8 +154,8 @@ MarkRule PoisonTracker::rule() const {
 bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
   seen_index_ = entry.index;
   seen_term_ = entry.term;
-  if (const std::optional<RecordPosition> position = ReadPoisonSkip(entry)) [[unlikely]] {
-    OnPoisonSkip(entry, *position, applied);
+  if (const std::optional<PoisonSkip> skip = ReadPoisonSkip(entry)) [[unlikely]] {
+    OnPoisonSkip(entry, skip->position, applied);
     return true;
   }
   if (!stuck_) [[likely]]
@@ -187,7 +207,10 @@ bool PoisonTracker::MayCheckpoint(LogIndex applied) const {
 
 std::optional<Hold> PoisonTracker::hold() const {
   if (stuck_)
-    return Hold{.position = last_run_.position, .record = record_, .disk_left = disk_left_};
+    return Hold{.position = last_run_.position,
+                .record = record_,
+                .disk_left = disk_left_,
+                .kills = last_run_.kills};
   if (executed_poison_) return Hold{.position = {.index = poison_skip_index_}, .record = {}};
   return std::nullopt;
 }
@@ -196,8 +219,9 @@ PoisonReport PoisonTracker::report() const {
   if (!stuck_) return {.stuck = {}, .executed_poison = executed_poison_};
   return {.stuck = last_run_.position,
           .term = last_run_.term,
-          .proof = last_run_.proof,
-          .executed_poison = executed_poison_};
+          .promise = last_run_.promises(),
+          .executed_poison = executed_poison_,
+          .retries = last_run_.kills != 0};
 }
 
 }  // namespace kiwi::raft

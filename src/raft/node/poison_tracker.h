@@ -3,15 +3,17 @@
 // stop the cluster permanently (docs/decisions/048-poison-records.md). The terms are:
 //
 // - Mark: a node that fails in record P stores a mark and restarts. If it fails there again, it is
-//   stuck.
+//   stuck. A node that is killed in P twice is stuck too, but only until its next retry.
 // - Hold: a stuck node applies no commands. It still follows the log and applies membership
 //   changes, so it can vote and lead. When the hold ends, it reads the skipped entries from the
 //   log.
-// - Proof: a node has proof if none of its runs can have finished P. It then never tries P again,
-//   so its report stays true however late it arrives.
-// - Skip: if every member since P is stuck with proof, no node has acknowledged P or anything after
-//   it. The leader logs a skip entry, and all nodes skip P. On less evidence, only an operator may
-//   skip P.
+// - Proof: a node has proof if none of its runs can have finished P. The mark carries the proof
+//   from run to run as a bound, which a run withdraws before it finishes a record at or after it.
+// - Promise: a node that is stuck by its own failures, and has proof, never tries P again. So its
+//   report stays true however late it arrives.
+// - Skip: if every member since P has promised, no node has acknowledged P or anything after it.
+//   The leader logs a skip entry, and all nodes skip P and the later records of clients, among
+//   which there may be more poison. On less evidence, only an operator may skip P, and only P.
 //
 // No checkpoint ends between a record and its skip entry. So if a node meets a skip entry for a
 // record that its state already covers, it must have executed that record. Its state is then
@@ -21,6 +23,7 @@
 #pragma once
 
 #include <cstdint>
+#include <limits>
 #include <map>
 #include <optional>
 #include <string>
@@ -34,30 +37,48 @@
 
 namespace kiwi::raft {
 
-// Records where the applier has crashed or hung. Each run of a node (one lifetime of its process)
-// stores a mark for the next run.
+inline constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
+
+// Each run of a node (one lifetime of its process) stores a mark for the next run.
 struct ApplyMark {
-  RecordPosition position;  // The record that the run was applying when it failed.
+  RecordPosition position;  // The record in which the run ended, if any.
   Term term = 0;            // The term of the entry that contains the record.
-  uint32_t failures = 0;    // Consecutive runs that failed without getting further.
+  uint32_t failures = 0;    // Runs that failed by themselves without getting further.
+  uint32_t kills = 0;       // Consecutive runs that were killed in the record, up to this one.
   bool stuck = false;       // The next run must not try the record.
-  bool proof = false;       // True if it is certain that no run has finished the record.
+  RecordPosition bound = kNoBound;  // No run has finished this record or a later one.
   // Index and term of the newest skip entry. The next run scans the log up to that entry before it
   // applies anything.
   LogIndex poison_skip_index = 0;
   Term poison_skip_term = 0;
+
+  bool names_record() const { return position.index != 0; }
+  bool promises() const { return stuck && kills == 0 && bound <= position; }
 };
 
-// Tells the host which ApplyMark to store: `idle` normally, and Failure() when a record crashes or
-// hangs.
-struct MarkRule {
-  ApplyMark idle;  // The mark to store unless a record fails.
-  ApplyMark last_run;
-  RecordPosition bound;  // No earlier run has finished this record or a later one.
+// The ways in which a run can end in a record.
+enum class Ending : uint8_t {
+  kFailure,     // The record crashes, hangs or exhausts memory.
+  kKill,        // The process is killed.
+  kStop,        // An orderly stop does not wait for the record.
+  kTracedKill,  // Like kKill, but the mark may outlast the record, so it adds no proof.
+};
 
-  // Returns the mark for a run that ends in this record. `certain` means that the record can no
-  // longer finish. Async-signal-safe.
-  ApplyMark Failure(RecordPosition position, Term term, bool certain) const;
+// Tells the host which ApplyMark to store: `idle` normally, and End() if the run ends in a record.
+// The methods are async-signal-safe.
+struct MarkRule {
+  ApplyMark idle;
+  ApplyMark last_run;
+  RecordPosition bound = kNoBound;  // No earlier run has finished this record or a later one.
+
+  // Returns the mark for a run that ends in this record. The host may store it in advance. Unless
+  // `ending` is kTracedKill, it must then call Finish if the record finishes after all.
+  ApplyMark End(RecordPosition position, Term term, Ending ending) const;
+  // Call before any effect of the record becomes visible, if it was marked in advance or is not
+  // before idle.bound. Returns true if the host must first store `idle` durably.
+  bool Finish(RecordPosition position);
+  // Returns the mark for a run that stops between entries. `last` is the last one that it applied.
+  ApplyMark Stop(LogIndex last) const;
 };
 
 struct RecordSummary {
@@ -73,6 +94,7 @@ struct Hold {
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
+  uint32_t kills = 0;      // Not 0 if the node is stuck only because it was killed so often.
 };
 
 // A node's status with respect to a poison record. A node on hold sends its report to all members,
@@ -82,8 +104,9 @@ struct PoisonReport {
   LogIndex applied = 0;
   RecordPosition stuck;
   Term term = 0;
-  bool proof = false;
+  bool promise = false;
   bool executed_poison = false;
+  bool retries = false;  // The node will try the record again by itself.
 
   bool holds() const { return stuck.index != 0 || executed_poison; }
   // Returns a copy of the report with `applied` set to `index`. Leaves `applied` unset if this node
@@ -91,8 +114,8 @@ struct PoisonReport {
   // snapshot from this node would not get a peer past the poison record.
   PoisonReport WithApplied(LogIndex index, LogIndex poison_skip_index) const;
   static auto Fields(auto& r) {
-    return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
-                    r.executed_poison);
+    return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.promise,
+                    r.executed_poison, r.retries);
   }
 };
 
@@ -102,6 +125,8 @@ struct PoisonVerdict {
   // The reason why the leader may not skip the record automatically, so that an operator must
   // decide. Empty if the leader may skip it.
   std::string obstacle;
+  // True if an automatic skip also drops the later records of clients.
+  bool drops_later = false;
 };
 
 // Uses the members' reports to decide whether the cluster may skip the record that node `self` is
@@ -123,10 +148,11 @@ class PoisonTracker {
   PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
                 bool log_complete);
 
-  // Returns the rule that says which mark to store. The host must store rule().idle durably before
-  // it applies an entry or sends a report with `proof`. The host must store the mark again after
-  // each On...() call below, except after an OnCommitted call that returns false.
-  MarkRule rule() const;
+  // Returns the rule that says which mark to store. Call it between entries. The host must store
+  // its `idle` mark durably before it applies an entry or sends a report with `promise`. The host
+  // must store the mark again after each On...() call below, except after an OnCommitted call that
+  // returns false.
+  MarkRule rule(LogIndex applied) const;
   // Call once for each committed entry, in order, before it is applied or skipped. If it is a skip
   // entry, the host must skip the record that it names. Returns true if the mark must be stored
   // again.
@@ -134,7 +160,7 @@ class PoisonTracker {
   void OnSnapshot(const SnapshotMeta& meta);
   // OnLogComplete and OnLogIncomplete tell the tracker whether the log still has every entry that
   // this node ever applied. If entries may be missing, an earlier run may have finished any record,
-  // so a failure never sets ApplyMark::proof.
+  // so the node has no proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
   // Stops applying permanently, because this node was removed. The cluster skips poison records
@@ -162,7 +188,7 @@ class PoisonTracker {
   void OnPoisonSkip(const Entry& entry, RecordPosition position, LogIndex applied);
 
   ApplyMark last_run_;
-  RecordPosition bound_;
+  RecordPosition bound_ = kNoBound;
   bool log_complete_ = true;
   LogIndex seen_index_ = 0;
   Term seen_term_ = 0;

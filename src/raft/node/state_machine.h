@@ -146,14 +146,13 @@ class StateMachine {
   // These methods are optional, and serialised with Apply. Without them, a poison record stops the
   // node at every start.
 
-  // Stores the mark rule.idle durably. Keeps `rule`, so that the mark rule.Failure() can be stored
-  // if Apply crashes or hangs. If this returns an error, the node stops applying and retries the
-  // call.
+  // Stores the mark rule.idle durably. Keeps `rule`, and follows it while Apply runs. If this
+  // returns an error, the node stops applying and retries the call.
   virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
   // Describes one record of the entry. `record` is its number, as in RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
-  // Makes Apply skip a record of a later entry.
-  virtual void SkipPoison(RecordPosition /*position*/) {}
+  // Makes Apply skip records of later entries.
+  virtual void SkipPoison(const PoisonSkip& /*skip*/) {}
 
   // --- Snapshots ---
   // These methods are optional, but without them a node cannot catch up once the entries that it

@@ -107,15 +107,32 @@ TEST_F(ApplierTest, PositionsCountRecordsSkippedByGuard) {
   records += Command(0, {"set", "key:0", "new"}) + TransactionOf(0, 0, {"set", "key:1", "new"});
   raft::SealGuard(&records);
   for (const int i : {2, 3, 4}) records += Command(0, {"set", Key(i), "new"});
-  applier_.SkipPoison({.index = 1, .record = 3});
+  applier_.SkipPoison({.position = {.index = 1, .record = 3}});
   ASSERT_TRUE(applier_.Apply(EntryWith(1, records), {}, MayBlock::kYes).ok());
   for (const int i : {0, 1, 2, 3, 4}) EXPECT_EQ(IsNew(i), i == 2 || i == 4) << i;
+}
+
+TEST_F(ApplierTest, PoisonSkipDropsOnlyClientRecordsBeforeItsEntry) {
+  const auto set = [&](int i) { return Command(0, {"set", Key(i), "new"}); };
+  applier_.SkipPoison({.position = {.index = 1, .record = 1}, .drop_end = 3});
+  const std::string entries[] = {
+      set(0) + set(1) + set(2),
+      TransactionOf(0, 0, {"set", "key:3", "new"}) + Command(0, {"_unban", "1:1"}), set(4)};
+  for (raft::LogIndex index = 1; index <= 3; ++index)
+    ASSERT_TRUE(applier_.Apply(EntryWith(index, entries[index - 1]), {}, MayBlock::kYes).ok());
+  for (const int i : {0, 1, 2, 3, 4}) EXPECT_EQ(IsNew(i), i == 0 || i == 4) << i;
+  EXPECT_EQ(applier_.bans().poison_skipped(), 1u);
+  EXPECT_TRUE(applier_.bans().empty()) << "the internal record is applied";
 }
 
 TEST_F(ApplierTest, PoisonSkipEntryNamesItsRecordAndIsKnownCommand) {
   const raft::RecordPosition position{.index = 300, .record = 2};
   const raft::Entry entry{.term = 1, .index = 1, .data = raft::MakePoisonSkip(position)};
-  EXPECT_EQ(raft::ReadPoisonSkip(entry), position);
+  EXPECT_EQ(raft::ReadPoisonSkip(entry), (raft::PoisonSkip{.position = position}));
+  EXPECT_EQ(
+      raft::ReadPoisonSkip(
+          {.term = 1, .index = 400, .data = raft::MakePoisonSkip(position, /*drops_later=*/true)}),
+      (raft::PoisonSkip{.position = position, .drop_end = 400}));
   EXPECT_FALSE(raft::ReadPoisonSkip(EntryWith(1, Command(0, {"set", "_void", "300:2"}))));
   EXPECT_TRUE(commands::CommandTable::Get().FindByName(applier_.Summarize(entry, 0).command));
 }
