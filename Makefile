@@ -279,6 +279,11 @@ bench-memory: test-deps programs ## compare the bytes of a key with Valkey's, by
 	@deps/peers.sh
 	@$(PYTHON) tests/bench/memory.py $(ARGS)
 
+bench-restart: npm configure-bench ## compare the time of a restart with Valkey's (ARGS="--together --seconds 60")
+	@deps/peers.sh
+	@$(NINJA) build kiwi-server workload_load
+	@$(PYTHON) tests/bench/restart.py --kiwi-binary $(SERVER) $(ARGS)
+
 bench-runtime: configure-bench ## measure priorities, thread pools and 10,000 connections (ARGS="--quick --only steps")
 	@deps/install.sh bench-extra
 	@$(NINJA) build kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench

@@ -12,6 +12,7 @@ LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZRE
 # The options of Kiwi and of a peer for each kind of persistence.
 PERSISTENCE = {
     "durable": ({"raft.fsync": "always"}, {"appendonly": "yes", "appendfsync": "always", "save": ""}),
+    "everysec": ({"raft.fsync": "everysec"}, {"appendonly": "yes", "appendfsync": "everysec", "save": ""}),
     "cache": ({"raft.fsync": "no"}, {"appendonly": "no", "save": ""}),
 }
 # These limits apply while a member is replaced.
