@@ -160,7 +160,8 @@ def test_five_nodes_are_linearizable_without_leases(tmp_path, seed):
 @pytest.mark.slow
 def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
     # A checkpoint that was never synced would make the node refuse to start, and leave no history to check.
-    run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options={"raft.checkpoint-entries": 1_000_000})
+    options = {"raft.checkpoint-entries": 1_000_000, "raft.checkpoint-bytes": "480mb"}
+    run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options=options)
     with pytest.raises(NotLinearizable):
         run.check(seconds=4)
 

@@ -563,6 +563,8 @@ def fill_log(client, node, seconds=3):
     def processor_seconds():
         fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
         return int(fields[11]) / os.sysconf("SC_CLK_TCK")
+    ok(client.command("CONFIG", "SET", "raft.checkpoint-bytes", "480mb"))  # No checkpoint may shorten the replay.
+    node.args["raft.checkpoint-bytes"] = "480mb"
     end = processor_seconds() + seconds
     while processor_seconds() < end:
         ok(client.command("EVAL", SLOW_SCRIPT, 0))
