@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <optional>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -226,8 +225,7 @@ Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t fea
       raft::CheckFeatureLevel(host_.meta.membership.FeatureLevel(), feature_level));
   name_ = std::to_string(meta.id);
   keyspace_ = std::make_unique<keyspace::Keyspace>(meta.options);
-  return keyspace::CheckpointLoader(keyspace_.get(), file.get())
-      .Load(static_cast<int>(std::thread::hardware_concurrency()));
+  return keyspace::CheckpointLoader(keyspace_.get(), file.get()).Load(keyspace::LoadThreads());
 }
 
 Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level) {

@@ -1,4 +1,5 @@
-// Thread helpers: StartThread, the MayBlock flag, and ServiceThread for background work.
+// Thread helpers: StartThread, RunInParallel, the MayBlock flag, and ServiceThread for background
+// work.
 #pragma once
 
 #include <pthread.h>
@@ -14,6 +15,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 
@@ -33,6 +35,12 @@ template <typename Run>
   pthread_setname_np(thread->native_handle(), name.substr(0, 15).c_str());
   return {};
 }
+
+// Runs task(0) to task(count - 1) on up to `threads` threads, including the caller's, and on fewer
+// if the system cannot start that many. Tasks begin in order. Returns the first error, after which
+// no further task begins.
+Status RunInParallel(const std::string& name, size_t threads, size_t count,
+                     FunctionRef<Status(size_t)> task);
 
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
 // Net loops must not block, nor may a thread that holds stripe locks (see ThreadMayBlock).

@@ -345,7 +345,8 @@ Status DataDir::Load(const DataDirOptions& options) {
   loaded_.keyspace = std::make_unique<keyspace::Keyspace>(keyspace);
   loaded_.checkpointer =
       std::make_unique<keyspace::Checkpointer>(loaded_.keyspace.get(), &loaded_.store->files());
-  const Result<keyspace::CheckpointMeta> loaded = loaded_.checkpointer->Load(options.load_threads);
+  const Result<keyspace::CheckpointMeta> loaded =
+      loaded_.checkpointer->Load(keyspace::LoadThreads());
   if (loaded.status().code() == StatusCode::kCorruption && !identity_.pending &&
       VerifyCheckpoint(loaded_.store->files(), [](uint64_t) { return Status(); }).ok()) {
     suspect_ = Suspect::kNone;

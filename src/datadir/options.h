@@ -46,7 +46,6 @@ struct DataDirOptions {
   std::shared_ptr<storage::Keyring> keys = storage::Keyring::Plain();
   int max_open_files = 256;
   int background_threads = 2;
-  int load_threads = 2;
   // The id of the machine's current boot. If empty, it is read from the operating system.
   std::string boot_id;
   storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the DataDir.

@@ -171,7 +171,7 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
   keyspace::Keyspace loaded(options_.keyspace);
   keyspace::Checkpointer next(&loaded, &stage.store_->files());
   checkpointer_->TakeOver(next, [&] {
-    const Result<keyspace::CheckpointMeta> meta = next.Load(options_.load_threads);
+    const Result<keyspace::CheckpointMeta> meta = next.Load(keyspace::LoadThreads());
     if (!meta.ok()) RestartUnloaded(*stage.store_, meta.status());
     if (meta->applied_index != stage.meta().index) {
       RestartUnloaded(*stage.store_, {StatusCode::kCorruption, "the checkpoint has disappeared"});

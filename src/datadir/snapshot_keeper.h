@@ -22,7 +22,6 @@ namespace kiwi::datadir {
 struct SnapshotKeeperOptions {
   StateOptions state;
   keyspace::KeyspaceOptions keyspace;
-  int load_threads = 2;
   // Restarts the process immediately, without a clean shutdown. If unset, the process aborts
   // instead.
   std::function<void()> restart_now;

@@ -1,5 +1,6 @@
 #include "keyspace/checkpoint.h"
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -547,6 +548,12 @@ void FreeAllKeys(Keyspace::Impl& keyspace) {
 }
 
 }  // namespace
+
+// One thread for each core. A second one helps even on a single core, because it runs while the
+// first waits for the disk. The upper limit is there because all threads share one allocator arena.
+int LoadThreads() {
+  return static_cast<int>(std::clamp(std::thread::hardware_concurrency(), 2U, 16U));
+}
 
 struct Checkpointer::Impl {
   Impl(Keyspace* k, storage::Files* f, const CheckpointOptions& o)

@@ -34,6 +34,9 @@ struct CheckpointOptions {
 // the checkpoint still writes the old values that the applier has queued.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
+// Returns the number of threads with which this machine should load a checkpoint.
+int LoadThreads();
+
 class Checkpointer {
  public:
   // `keyspace` must outlive this object. So must `files`, unless TakeOver replaces it first.

@@ -201,22 +201,27 @@ Status DecodeHeader(std::string_view in, BlockHeader* header) {
   return {StatusCode::kCorruption, "not a checkpoint block"};
 }
 
-// Verifies a block's checksum and decompresses it. `stored` holds the bytes after the header.
+// `stored` holds the bytes after the header.
+Status VerifyBlock(uint64_t id, const BlockHeader& header, std::string_view stored) {
+  if (ChecksumOf(id, header, stored) == header.checksum) return {};
+  return {StatusCode::kCorruption,
+          "block " + std::to_string(header.number) + " is damaged: its checksum is wrong"};
+}
+
+// Verifies a block, decompresses it, and appends the result to *contents.
 Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view stored,
                       std::string* contents) {
-  if (ChecksumOf(id, header, stored) != header.checksum) {
-    return {StatusCode::kCorruption,
-            "block " + std::to_string(header.number) + " is damaged: its checksum is wrong"};
-  }
+  KIWI_RETURN_IF_ERROR(VerifyBlock(id, header, stored));
   if ((header.flags & BlockHeader::kCompressed) == 0) {
-    contents->assign(stored);
+    contents->append(stored);
     return {};
   }
-  contents->resize(header.contents_bytes);
+  const size_t begin = contents->size();
+  contents->resize(begin + header.contents_bytes);
   const int size =
-      LZ4_decompress_safe(stored.data(), contents->data(), static_cast<int>(stored.size()),
-                          static_cast<int>(contents->size()));
-  if (size == static_cast<int>(contents->size())) return {};
+      LZ4_decompress_safe(stored.data(), contents->data() + begin, static_cast<int>(stored.size()),
+                          static_cast<int>(header.contents_bytes));
+  if (size == static_cast<int>(header.contents_bytes)) return {};
   return {StatusCode::kCorruption,
           "block " + std::to_string(header.number) + " cannot be decompressed"};
 }
@@ -365,20 +370,32 @@ Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
 }
 
 Result<std::string> CheckpointFile::ReadAll(const Run& run) const {
+  constexpr size_t kUsualBlocksMax = 3;  // A run of pages slightly exceeds two blocks.
   std::string all;
-  std::string contents;
-  for (const uint64_t block : run.blocks) {
-    KIWI_RETURN_IF_ERROR(ReadContents(block, &contents));
-    all.empty() ? all.swap(contents) : void(all.append(contents));
-  }
+  all.reserve(std::min(run.blocks.size(), kUsualBlocksMax) * BlockWriter::kBlockBytes);
+  for (const uint64_t block : run.blocks) KIWI_RETURN_IF_ERROR(AppendContents(block, &all));
   return all;
 }
 
 Status CheckpointFile::ReadContents(uint64_t position, std::string* contents) const {
+  contents->clear();
+  return AppendContents(position, contents);
+}
+
+Status CheckpointFile::AppendContents(uint64_t position, std::string* contents) const {
   KIWI_ASSIGN_OR_RETURN(const BlockHeader header, ReadHeader(position));
-  std::string stored(header.stored_bytes, '\0');
-  KIWI_RETURN_IF_ERROR(ReadExactly(position + BlockHeader::kBytes, stored.size(), stored.data()));
-  return DecodeContents(header.number == 0 ? 0 : id(), header, stored, contents);
+  // An uncompressed block is read straight into its final place.
+  const bool compressed = (header.flags & BlockHeader::kCompressed) != 0;
+  std::string scratch;
+  std::string& buffer = compressed ? scratch : *contents;
+  const size_t begin = buffer.size();
+  buffer.resize(begin + header.stored_bytes);
+  KIWI_RETURN_IF_ERROR(
+      ReadExactly(position + BlockHeader::kBytes, header.stored_bytes, buffer.data() + begin));
+  const std::string_view stored = std::string_view(buffer).substr(begin);
+  const uint64_t seed = header.number == 0 ? 0 : id();
+  return compressed ? DecodeContents(seed, header, stored, contents)
+                    : VerifyBlock(seed, header, stored);
 }
 
 // --- copying a file ---
@@ -409,6 +426,7 @@ Status CheckpointCopy::Write(std::string_view blocks) {
     if (number == 0) {
       KIWI_RETURN_IF_ERROR(DecodeMetaBlock(header, stored, &meta));
     } else {
+      contents.clear();
       KIWI_RETURN_IF_ERROR(
           DecodeContents(number_ == 0 ? meta.id : meta_.id, header, stored, &contents));
     }

@@ -181,6 +181,7 @@ class CheckpointFile {
 
  private:
   explicit CheckpointFile(std::unique_ptr<storage::FileReader> file) : file_(std::move(file)) {}
+  Status AppendContents(uint64_t position, std::string* contents) const;
   Result<BlockHeader> ReadHeader(uint64_t position) const;
   Status ReadExactly(uint64_t position, size_t size, char* out) const;
 

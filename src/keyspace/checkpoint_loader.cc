@@ -1,15 +1,14 @@
 #include "keyspace/checkpoint_loader.h"
 
 #include <algorithm>
-#include <atomic>
 #include <cstring>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/coding.h"
-#include "base/mutex.h"
+#include "base/hash.h"
 #include "base/split_args.h"
+#include "base/thread.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
@@ -19,26 +18,16 @@ Status Corrupt(std::string why) {
   return {StatusCode::kCorruption, "checkpoint: " + std::move(why)};
 }
 
-// Runs task(0) to task(count - 1) on up to `threads` threads. Returns the first error, after which
-// no further task starts.
-Status InParallel(int threads, size_t count, FunctionRef<Status(size_t)> task) {
-  std::atomic<size_t> next{0};
-  std::atomic<bool> failed{false};
-  Mutex mu;
-  Status first_error;
-  const auto work = [&] {
-    for (size_t i = next++; i < count && !failed; i = next++) {
-      if (Status status = task(i); !status.ok()) {
-        MutexLock lock(mu);
-        if (!failed.exchange(true)) first_error = std::move(status);
-      }
-    }
-  };
-  std::vector<std::thread> helpers;
-  for (int i = 1; i < threads && static_cast<size_t>(i) < count; ++i) helpers.emplace_back(work);
-  work();
-  for (std::thread& helper : helpers) helper.join();
-  return first_error;
+// Loads the runs on up to `threads` threads. Neighbouring runs hold keys of the same stripe, so
+// runs that are loaded at the same time come from distant parts of the file. Otherwise the threads
+// would all wait for one stripe lock.
+Status LoadRuns(size_t threads, const std::vector<const CheckpointFile::Run*>& runs,
+                FunctionRef<Status(const CheckpointFile::Run&)> load) {
+  const size_t part_size = (runs.size() + threads - 1) / threads;
+  return RunInParallel("kiwi-load", threads, part_size * threads, [&](size_t task) {
+    const size_t i = task % threads * part_size + task / threads;
+    return i < runs.size() ? load(*runs[i]) : Status();
+  });
 }
 
 bool HoldsKeys(const CheckpointFile::Run& run) {
@@ -59,7 +48,7 @@ std::string UnloadableKey::ToString() const {
 }
 
 Status CheckpointLoader::Load(int threads) {
-  if (dropped_ != nullptr) threads = 1;
+  const auto parts = static_cast<size_t>(dropped_ != nullptr ? 1 : std::max(threads, 1));
   Adopt();
   KIWI_ASSIGN_OR_RETURN(const std::vector<CheckpointFile::Run> runs, file_.Runs());
   std::vector<const CheckpointFile::Run*> pages;
@@ -71,10 +60,9 @@ Status CheckpointLoader::Load(int threads) {
       KIWI_RETURN_IF_ERROR(LoadOther(run));
     }
   }
+  KIWI_RETURN_IF_ERROR(LoadRuns(parts, pages, [this](const auto& run) { return LoadPages(run); }));
   KIWI_RETURN_IF_ERROR(
-      InParallel(threads, pages.size(), [&](size_t i) { return LoadPages(*pages[i]); }));
-  KIWI_RETURN_IF_ERROR(
-      InParallel(threads, values.size(), [&](size_t i) { return LoadValues(*values[i]); }));
+      LoadRuns(parts, values, [this](const auto& run) { return LoadValues(run); }));
   std::vector<uint64_t> keys;
   CountKeys(&keys);
   return CheckCounts(std::move(keys));
@@ -159,18 +147,14 @@ Status CheckpointLoader::LoadPages(const CheckpointFile::Run& run) {
 Status CheckpointLoader::LoadPage(std::string_view* in) {
   PageHead page;
   Leaf* leaf = nullptr;
-  DbStripe* stripe = nullptr;
   const auto begin = [&](const PageHead& head) -> Status {
     if (head.database >= impl_.databases.size()) return Corrupt("a page of an unknown database");
     page = head;
     leaf = Leaf::New(head.depth, head.count);
-    const StripeLock lock(keyspace_, StripeSet::OfSlot(head.slot), LockMode::kExclusive);
-    stripe =
-        &impl_.MakeStripe(impl_.database(static_cast<int>(head.database)), StripeOf(head.slot));
     return {};
   };
   const auto add = [&](const ObjectHead& head, std::string_view value) -> Status {
-    const uint64_t hash = stripe->Hash(head.key);
+    const uint64_t hash = Hash64(head.key, impl_.options.hash_seed);
     const bool mine = page.depth == 0 || ((hash ^ page.first_hash) >> (64 - page.depth)) == 0;
     if (!mine || leaf->Find(hash, head.key) != Leaf::kNotFound) {
       return Corrupt("a page holds a key that is not its own");
@@ -185,7 +169,9 @@ Status CheckpointLoader::LoadPage(std::string_view* in) {
   if (leaf == nullptr) return status;
   if (status.ok()) {
     const StripeLock lock(keyspace_, StripeSet::OfSlot(page.slot), LockMode::kExclusive);
-    if (!stripe->Install(page.slot, page.first_hash, leaf)) status = Corrupt("two pages overlap");
+    DbStripe& stripe =
+        impl_.MakeStripe(impl_.database(static_cast<int>(page.database)), StripeOf(page.slot));
+    if (!stripe.Install(page.slot, page.first_hash, leaf)) status = Corrupt("two pages overlap");
   }
   if (!status.ok()) FreeLeaf(leaf);
   return status;

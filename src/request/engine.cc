@@ -70,7 +70,6 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   snapshots_ = std::make_unique<datadir::SnapshotKeeper>(
       datadir::SnapshotKeeperOptions{.state = loaded.state_options,
                                      .keyspace = options.keyspace,
-                                     .load_threads = options.load_threads,
                                      .restart_now = options.restart_now},
       std::move(loaded.store), checkpointer_.get());
   applier_ = std::make_unique<Applier>(keyspace_.get(), checkpointer_.get(), snapshots_.get(),
