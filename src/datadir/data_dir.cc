@@ -1,5 +1,6 @@
 #include "datadir/data_dir.h"
 
+#include <algorithm>
 #include <cstdio>
 #include <memory>
 #include <optional>
@@ -11,6 +12,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/random.h"
+#include "base/thread.h"
 #include "commands/shared_state.h"
 #include "datadir/apply_mark.h"
 #include "datadir/disk_reserve.h"
@@ -142,12 +144,12 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
 
 Status DataDir::OpenData(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(ClaimDirectory(options));
-  KIWI_RETURN_IF_ERROR(OpenLog(options));
-  suspect_ = Suspect::kState;
-  KIWI_RETURN_IF_ERROR(OpenState(options));
-  KIWI_RETURN_IF_ERROR(MarkRun(options));
   const int64_t start_ns = clock_->MonotonicNs();
-  KIWI_RETURN_IF_ERROR(Load(options));
+  KIWI_ASSIGN_OR_RETURN(const keyspace::CheckpointMeta checkpoint, OpenLogAndState(options));
+  // The run mark comes after the loading, so that an exit during the loading does not count as a
+  // crash.
+  KIWI_RETURN_IF_ERROR(MarkRun(options));
+  KIWI_RETURN_IF_ERROR(AdoptCheckpoint(options, checkpoint));
   KIWI_RETURN_IF_ERROR(CompleteDataLabel(PlaceOf(options), &label_));
   remembered_ = NewerMembership(remembered_, initial_.membership);
   if (std::exchange(identity_.pending, false)) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
@@ -200,9 +202,7 @@ Status DataDir::OpenEmpty(DataDirOptions* options, const Damage* damage) {
   DataPlace place = PlaceOf(*options);
   place.disk_id = identity_.disk;
   label_ = NewDataLabel(place);
-  KIWI_RETURN_IF_ERROR(OpenLog(*options));
-  KIWI_RETURN_IF_ERROR(OpenState(*options));
-  return Load(*options);
+  return OpenLogAndState(*options).status();
 }
 
 std::optional<Damage> DataDir::FindDamage(const DataDirOptions& options, Status error) const {
@@ -274,6 +274,35 @@ Status DataDir::ClaimDirectory(const DataDirOptions& options) {
   return WriteLogSummary(dir_, summary_);
 }
 
+// Opens the log, and loads the checkpoint in the state directory that the log names. Usually there
+// is only one such directory, and both are read at the same time. The log's error then comes first,
+// as it does when they are read in turn.
+Result<keyspace::CheckpointMeta> DataDir::OpenLogAndState(const DataDirOptions& options) {
+  const std::vector<std::string> names = ListStateDirs(dir_);
+  const bool ordinary = names.size() == 1 && label_.phase == DataLabel::Phase::kComplete &&
+                        !identity_.pending && options.log_engine != "memory";
+  std::optional<Result<keyspace::CheckpointMeta>> loaded;
+  KIWI_RETURN_IF_ERROR(
+      RunInParallel("kiwi-load", /*threads=*/2, ordinary ? 2 : 1, [&](size_t task) {
+        if (task == 0) return OpenLog(options);
+        loaded.emplace(LoadState(options, names.front()));
+        return Status();
+      }));
+  suspect_ = Suspect::kState;
+  const std::string name = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
+  if (label_.phase != DataLabel::Phase::kBeginning && std::ranges::count(names, name) == 0) {
+    return Status(StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " +
+                                               dir_ + "/" + name +
+                                               " as the state directory, which is missing");
+  }
+  if (!loaded) loaded.emplace(LoadState(options, name));
+  if (loaded->status().code() == StatusCode::kCorruption && !identity_.pending && loaded_.store &&
+      VerifyCheckpoint(loaded_.store->files(), [](uint64_t) { return Status(); }).ok()) {
+    suspect_ = Suspect::kNone;
+  }
+  return *std::move(loaded);
+}
+
 Status DataDir::OpenLog(const DataDirOptions& options) {
   KIWI_CHECK(label_.phase != DataLabel::Phase::kQuarantining,
              "a quarantine is finished before a log is opened");
@@ -297,14 +326,9 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   return CheckLogEnd(summary_, place.log_path, log_->LastIndex());
 }
 
-// Opens the state directory that the log names. If this node is the donor of a pending join token,
-// its staged file is copied into that directory, unless the node keeps its own data.
-Status DataDir::OpenState(const DataDirOptions& options) {
-  const std::string name = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
-  if (label_.phase != DataLabel::Phase::kBeginning && !storage::IsDirectory(dir_ + "/" + name)) {
-    return {StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " + dir_ +
-                                         "/" + name + " as the state directory, which is missing"};
-  }
+// Opens a state directory. If this node is the donor of a pending join token, its staged file is
+// copied into that directory, unless the node keeps its own data.
+Status DataDir::OpenState(const DataDirOptions& options, const std::string& name) {
   KIWI_ASSIGN_OR_RETURN(loaded_.store,
                         StateStore::Open(StateOptionsOf(options, label_.disk_id), name));
   if (unopened_ || !identity_.pending || !identity_.donates() || KeepsLog(identity_, persistent_))
@@ -331,10 +355,11 @@ Status DataDir::MarkRun(const DataDirOptions& options) {
   return {};
 }
 
-// Loads the checkpoint into a new keyspace, and makes the log consistent with it.
-Status DataDir::Load(const DataDirOptions& options) {
-  const bool bootstraps = identity_.pending && !first_membership_.voters.empty();
-  const bool begins_empty = bootstraps && !identity_.donates();
+// Loads the checkpoint of a state directory into a new keyspace. May run concurrently with OpenLog.
+Result<keyspace::CheckpointMeta> DataDir::LoadState(const DataDirOptions& options,
+                                                    const std::string& name) {
+  KIWI_RETURN_IF_ERROR(OpenState(options, name));
+  const bool begins_empty = bootstraps() && !identity_.donates();
   // The initial members must start with identical keyspace settings, but their configuration files
   // may differ. So start them all with the defaults (see KeyspaceOptions::settled).
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
@@ -345,19 +370,19 @@ Status DataDir::Load(const DataDirOptions& options) {
   loaded_.keyspace = std::make_unique<keyspace::Keyspace>(keyspace);
   loaded_.checkpointer =
       std::make_unique<keyspace::Checkpointer>(loaded_.keyspace.get(), &loaded_.store->files());
-  const Result<keyspace::CheckpointMeta> loaded =
-      loaded_.checkpointer->Load(keyspace::LoadThreads());
-  if (loaded.status().code() == StatusCode::kCorruption && !identity_.pending &&
-      VerifyCheckpoint(loaded_.store->files(), [](uint64_t) { return Status(); }).ok()) {
-    suspect_ = Suspect::kNone;
-  }
-  KIWI_RETURN_IF_ERROR(loaded.status().WithContext(options.dir + "/" + loaded_.store->name() + "/" +
-                                                   keyspace::kCheckpointName));
-  if (unopened_) return {};
-  loaded_index_ = loaded->applied_index;
+  Result<keyspace::CheckpointMeta> loaded = loaded_.checkpointer->Load(keyspace::LoadThreads());
+  KIWI_RETURN_IF_ERROR(
+      loaded.status().WithContext(options.dir + "/" + name + "/" + keyspace::kCheckpointName));
+  return loaded;
+}
+
+// Makes the log consistent with the loaded checkpoint. A new node writes its first checkpoint here.
+Status DataDir::AdoptCheckpoint(const DataDirOptions& options,
+                                const keyspace::CheckpointMeta& loaded) {
+  loaded_index_ = loaded.applied_index;
   CheckpointHost host;
-  if (!loaded->host.empty()) {
-    KIWI_ASSIGN_OR_RETURN(host, DecodeCheckpointHost(loaded_index_, loaded->host));
+  if (!loaded.host.empty()) {
+    KIWI_ASSIGN_OR_RETURN(host, DecodeCheckpointHost(loaded_index_, loaded.host));
     loaded_.entry_time = host.clock;
   }
   if (label_.phase == DataLabel::Phase::kBeginning) {
@@ -365,27 +390,27 @@ Status DataDir::Load(const DataDirOptions& options) {
     // On the donor, set the membership's index to that of the entry that BeginGeneration will add.
     // A checkpoint that ends before its membership's index is never sent as a snapshot, so no
     // member can miss that entry.
-    host.meta.membership.index = loaded_index_ + (bootstraps && identity_.donates() ? 1 : 0);
+    host.meta.membership.index = loaded_index_ + (bootstraps() && identity_.donates() ? 1 : 0);
     // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on
     // disk.
     {
       const keyspace::StripeLock lock(*loaded_.keyspace, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
-      if (begins_empty && keyspace.settled)
-        commands::RecordConfiguredSettings(loaded_.keyspace->records(), keyspace);
+      if (bootstraps() && !identity_.donates() && loaded_.keyspace->settled())
+        commands::RecordConfiguredSettings(loaded_.keyspace->records(), options.keyspace);
       loaded_.checkpointer->Begin(
           {loaded_index_, EncodeCheckpointHost({host.meta, loaded_.entry_time})});
     }
     KIWI_RETURN_IF_ERROR(loaded_.checkpointer->Run());
     KIWI_RETURN_IF_ERROR(BeginLog(host.meta));
-  } else if (loaded->host.empty()) {
+  } else if (loaded.host.empty()) {
     return {StatusCode::kCorruption,
             options.dir + "/" + loaded_.store->name() + " holds no checkpoint"};
   } else {
     KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id));
   }
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  return bootstraps ? BeginGeneration() : Status();
+  return bootstraps() ? BeginGeneration() : Status();
 }
 
 Status DataDir::BeginLog(const raft::SnapshotMeta& checkpoint) {

@@ -2,8 +2,8 @@
 //
 // Raft is safe only if a node remembers every entry that it has acknowledged and every vote that it
 // has cast. Open must therefore distinguish a first start from lost files, and lost files from a
-// misconfiguration. It reads the identity file and the data label, opens the log, and loads the
-// checkpoint that the log names, checking each against the earlier ones. A misconfiguration is an
+// misconfiguration. It reads the identity file and the data label, opens the log while it loads
+// the checkpoint, and checks each of them against the others. A misconfiguration is an
 // error. If Open finds damage, it closes everything and tries once more, either after quarantining
 // the data, or with an empty in-memory log and state.
 //
@@ -181,13 +181,18 @@ class DataDir {
   std::optional<Damage> FindDamage(const DataDirOptions& options, Status error) const;
   void FindSurvivingCheckpoint(const StateOptions& options);
   Status ClaimDirectory(const DataDirOptions& options);
+  Result<keyspace::CheckpointMeta> OpenLogAndState(const DataDirOptions& options);
   Status OpenLog(const DataDirOptions& options);
-  Status OpenState(const DataDirOptions& options);
+  Status OpenState(const DataDirOptions& options, const std::string& name);
+  Result<keyspace::CheckpointMeta> LoadState(const DataDirOptions& options,
+                                             const std::string& name);
   Status MarkRun(const DataDirOptions& options);
-  Status Load(const DataDirOptions& options);
+  Status AdoptCheckpoint(const DataDirOptions& options, const keyspace::CheckpointMeta& loaded);
   Status BeginLog(const raft::SnapshotMeta& checkpoint);
   Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id);
   Status BeginGeneration();
+  // Returns true if this start begins a new generation of the cluster.
+  bool bootstraps() const { return identity_.pending && !first_membership_.voters.empty(); }
 
   Status MarkRepairing(bool repairing);
   Status ClearLossMarks();
