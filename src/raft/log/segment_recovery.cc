@@ -339,6 +339,10 @@ Result<size_t> SegmentLog::Replay(Found* found, LogState* state) {
   size_t durable = 0;
   SegmentReplay replay(state, &places);
   for (size_t i = 0; i < found->chain.size(); ++i) {
+    // After a start, the applier reads the same entries again, and should find them in memory. A
+    // page that is only in the cache is harmless, because Rewrite copies whatever is not proven
+    // durable.
+    if (segments_.empty()) found->chain[i]->file->CacheReads();
     std::optional<uint64_t> end;
     if (i + 1 < found->chain.size()) end = found->chain[i + 1]->header.previous_end;
     if (const Status added = replay.Add(found->chain[i], end); !added.ok()) {

@@ -10,6 +10,9 @@ namespace {
 // Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs
 // smaller ones itself.
 constexpr uint64_t kLongRead = 2 << 20;
+// A background read returns at most this many bytes, or one entry. That is a fraction of what the
+// core lets the applier hold, so the core asks for the next entries while these are being applied.
+constexpr uint64_t kFetchBytesMax = 2 << 20;
 // Maximum number of queued reads. Each follower needs at most one, and so does the applier. A
 // caller retries if the queue is full.
 constexpr size_t kWantedMax = 16;
@@ -44,7 +47,7 @@ Result<std::vector<Entry>> LogFetcher::Entries(LogIndex lo, LogIndex hi, uint64_
   if (auto fetched = TakeFetched(read)) return *std::move(fetched);
   const auto same = [lo](const Read& other) { return other.lo == lo; };
   if (std::none_of(wanted_.begin(), wanted_.end(), same) && wanted_.size() < kWantedMax) {
-    wanted_.push_back(read);
+    wanted_.push_back({lo, hi, std::min(max_bytes, kFetchBytesMax)});
     thread_.Post([this] { FetchNext(); });
   }
   return Status(StatusCode::kBusy, "the entries are still being read from disk");

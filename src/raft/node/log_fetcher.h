@@ -1,7 +1,8 @@
 // Gives the core access to the log without making it wait for the disk. A read fails with kBusy if
 // it needs large entries from the disk, or would have to wait for a mutation of the log. A separate
 // thread then performs the read, and asks the core to try again. Without this, a stalled disk, or a
-// follower catching up on a large value, would delay the leader's heartbeats.
+// follower catching up on a large value, would delay the leader's heartbeats. During a replay, the
+// thread reads ahead of the applier.
 #pragma once
 
 #include <atomic>

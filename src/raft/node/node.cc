@@ -82,7 +82,6 @@ Status Node::Open() {
        .schedule_apply = [this] { schedule_apply_(false); },
        .resume_writes = [this] { writer_.Wake(); }}));
   KIWI_RETURN_IF_ERROR(StartThread("kiwi-tick", &tick_thread_, [this] { RunTicks(); }));
-  if (peers_ == nullptr) return {};
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 

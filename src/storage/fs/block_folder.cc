@@ -45,6 +45,11 @@ class SystemBlockFile final : public BlockFile {
   SystemBlockFile(std::string path, bool direct)
       : path_(std::move(path)), folder_(ParentPath(path_)), direct_(direct) {}
 
+  // If a direct read has found damage, cached pages must not hide it from the next start.
+  ~SystemBlockFile() override {
+    if (direct_ && !caches_reads_) (void)posix_fadvise(direct_fd_.get(), 0, 0, POSIX_FADV_DONTNEED);
+  }
+
   Status Open() {
     const int fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
     (direct_ ? direct_fd_ : cached_fd_).Reset(fd);
@@ -59,6 +64,7 @@ class SystemBlockFile final : public BlockFile {
 
   Status Write(uint64_t offset, std::string_view blocks, bool sync) override {
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
+    if (caches_reads_) StopCaching();
     const bool all_synced =
         cached_writes_.load(std::memory_order_relaxed) == synced_.load(std::memory_order_acquire);
     if (sync && direct_ && all_synced) {
@@ -100,7 +106,19 @@ class SystemBlockFile final : public BlockFile {
     return {};
   }
 
+  void CacheReads() override { caches_reads_ = direct_ && SetDirect(false); }
+
  private:
+  bool SetDirect(bool on) const { return fcntl(direct_fd_.get(), F_SETFL, on ? O_DIRECT : 0) == 0; }
+
+  // Drops the cached pages at once, or each direct write would have to evict some. Errors cost only
+  // speed, because the descriptor keeps its O_DSYNC.
+  void StopCaching() {
+    caches_reads_ = false;
+    (void)SetDirect(true);
+    (void)posix_fadvise(direct_fd_.get(), 0, 0, POSIX_FADV_DONTNEED);
+  }
+
   Status Fail(const std::string& what) {
     const Status status = FileError(what, path_);
     failed_.store(true, std::memory_order_release);
@@ -135,7 +153,8 @@ class SystemBlockFile final : public BlockFile {
   // first use, before cached_writes_ is incremented.
   Descriptor cached_fd_;
   uint64_t size_ = 0;
-  uint64_t begun_ = 0;  // Writeback has been started up to here. Writer thread only.
+  uint64_t begun_ = 0;         // Writeback has been started up to here. Writer thread only.
+  bool caches_reads_ = false;  // direct_fd_ lacks O_DIRECT for now. Writer thread only.
   std::atomic<bool> failed_{false};
   std::atomic<uint64_t> cached_writes_{0};
   // How many of the writes counted in cached_writes_ are durable.

@@ -53,6 +53,9 @@ class BlockFile {
   // Syncs all writes that completed before this call.
   virtual Status Sync() = 0;
   virtual Status Read(uint64_t offset, size_t size, char* out) const = 0;
+  // Lets reads use the page cache until the next write. Without this call, they bypass the cache
+  // wherever the file system supports direct I/O. Counts as a write for the rule on threads.
+  virtual void CacheReads() {}
 };
 
 // Thread-safe.
