@@ -45,6 +45,11 @@ void ClientGate::SetLoading(std::string progress) {
   if (loading_) progress_ = std::move(progress);
 }
 
+std::string_view ClientGate::StateName() const {
+  const identity::State now = state();
+  return now == identity::State::kServing && loading() ? "loading" : identity::NameOf(now);
+}
+
 std::string ClientGate::Error() const {
   const identity::Condition now = condition();
   if (now.state != identity::State::kServing) return "LOADING " + now.ToString();

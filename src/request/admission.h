@@ -44,12 +44,18 @@ class ClientGate {
   // Returns the most severe condition of all sources.
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
-  // Closes the gate while the node replays its log or installs a snapshot. `progress` is for
-  // clients to read; an empty string ends the loading.
+  // Closes the gate from the start until the node has replayed as much of its log as it knows to be
+  // committed, and while it installs a snapshot. `progress` is for clients to read; an empty string
+  // ends the loading. Everything that reports a node as loading asks the gate.
   void SetLoading(std::string progress) KIWI_EXCLUDES(mu_);
   bool loading() const { return loading_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing && !loading(); }
   bool fenced() const { return state() == identity::State::kFenced; }
+  // Returns true if clients should wait for the gate to open. INFO reports that as `loading`,
+  // because client libraries wait for no other field.
+  bool clients_should_wait() const { return !open() && !fenced(); }
+  // Returns the name of state(), or "loading" if nothing else closes the gate.
+  std::string_view StateName() const;
   // Returns true once this shard has checked in with the cluster, that is, when the source kShard
   // is not closing the gate. Before the check-in, the whole shard may be an outdated copy that
   // still has ACL users who have since been deleted.

@@ -311,7 +311,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
   // Readiness waits for the replay, but not for a quorum, or the first node could never start.
-  int received = WaitForEnd(signals, options.tls.get(), [&server] { return server.loaded(); });
+  int received =
+      WaitForEnd(signals, options.tls.get(), [&parts] { return !parts.client_gate.loading(); });
   if (received == 0) {
     service.AnnounceReady();
     for (const std::string& address : parts.acceptor.ports().addresses()) {

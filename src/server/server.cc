@@ -180,10 +180,6 @@ Status Server::ServeClients() {
   return parts_.autoscaler.Start();
 }
 
-bool Server::loaded() const {
-  return !parts_.membership.health.pauses_clients() && !parts_.client_gate.loading();
-}
-
 void Server::StepDown() {
   if (stop_deadline_ns_) return;
   parts_.membership.health.NoteShutdown();

@@ -35,8 +35,6 @@ class Server {
   // Binds the ports, starts the Raft node, and then accepts clients. A sole voter has replayed its
   // log when this returns. After an error the server is stopped.
   Status Start();
-  // Returns true once the node has replayed as much of its log as it knows to be committed.
-  bool loaded() const;
   // Begins the shutdown: the node stops being ready, and hands over the leadership. Idempotent.
   void StepDown();
   // Calls StepDown. Then refuses new requests, lets running ones finish until kClosingMs before the

@@ -466,7 +466,9 @@ void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
 void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex applied) {
   const health::Condition* const loading = conditions.Find(kLoading);
   const health::Condition* const read_fault = conditions.Find(kFailsReads);
-  local_.gate->SetLoading(loading != nullptr ? loading->message : "");
+  // The condition appears only after a second, but the node is loading during that pause too.
+  const char* const starting = ends_pause_ ? "" : "this node is starting";
+  local_.gate->SetLoading(loading != nullptr ? loading->message : starting);
   local_.gate->SetReadFault(read_fault != nullptr
                                 ? fmt::format("{}: {}", read_fault->kind->name, read_fault->message)
                                 : "");
@@ -510,7 +512,7 @@ std::optional<MemberHealth> HealthCheck::HealthOf(raft::NodeId id) const {
 
 void HealthCheck::AddStats(metrics::Report& out) {
   if (const metrics::Rows rows(out, metrics::kInfoPersistence); rows) {
-    const bool loading = !local_.gate->open() && !local_.gate->fenced();
+    const bool loading = local_.gate->clients_should_wait();
     rows.Field("loading", loading);
     if (loading) AddLoadingStats(rows);
   }

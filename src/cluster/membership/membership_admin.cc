@@ -43,9 +43,7 @@ ClusterReport MembershipAdmin::Report(bool tls) {
   report.shard = group.shard;
   report.generation = identity::GenerationNumber(group.generation);
   report.generation_id = group.generation;
-  const identity::State state = local_.gate->state();
-  const bool loading = state == identity::State::kServing && local_.gate->loading();
-  report.state = loading ? "loading" : identity::NameOf(state);
+  report.state = local_.gate->StateName();
   report.raft = {identity_->self().raft_host, identity_->self().raft_port};
   report.node_id = status.id;
   report.leader_id = status.leader;

@@ -45,7 +45,7 @@ struct ClusterReport {
   uint64_t shard = 0;
   uint64_t generation = 0;
   uint64_t generation_id = 0;
-  std::string state;  // The node state, as named by identity::NameOf, or "loading".
+  std::string state;  // See ClientGate::StateName.
   Address raft;
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0 if no leader is known.
