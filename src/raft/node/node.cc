@@ -63,11 +63,6 @@ void Node::SetPeers(Peers* peers) {
   poison_.SetPeers(peers);
 }
 
-Status Node::Start() {
-  KIWI_RETURN_IF_ERROR(Open());
-  return ServeAlone().status();
-}
-
 Status Node::Open() {
   KIWI_RETURN_IF_ERROR(driver_.Open(peers_));
   if (Status opened = applier_.Open(); !opened.ok() && !poison_.holds()) return opened;

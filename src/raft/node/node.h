@@ -87,13 +87,13 @@ class Node {
        std::function<Status()> flush_log, StateMachine* machine, Clock* clock);
   ~Node() { Stop(); }
 
-  // Sets the callback that schedules the applier; call before Start. `schedule_apply(fast)` must
+  // Sets the callback that schedules the applier; call before Open. `schedule_apply(fast)` must
   // arrange for ApplyCommitted to run on a worker, or on a net loop if `fast` is true. Any thread
   // may invoke the callback, even while an earlier request is still pending.
   void SetScheduler(std::function<void(bool fast)> schedule_apply) {
     schedule_apply_ = std::move(schedule_apply);
   }
-  // Must be called before Start, except on a standalone node. `peers` must outlive the node's
+  // Must be called before Open, except on a standalone node. `peers` must outlive the node's
   // threads.
   void SetPeers(Peers* peers);
 
@@ -104,9 +104,7 @@ class Node {
   // unless a poison record stops it. The election waits for an election timeout if another node may
   // hold a lease. Returns false if `patience_ms` has passed first; the caller must then call this
   // again.
-  Result<bool> ServeAlone(int64_t patience_ms = INT32_MAX);
-  // Calls Open and ServeAlone.
-  Status Start();
+  Result<bool> ServeAlone(int64_t patience_ms);
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   // A running checkpoint continues. Idempotent.
   void Close();

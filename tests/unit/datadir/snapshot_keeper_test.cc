@@ -18,6 +18,7 @@
 #include "request/engine.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/backend_files.h"
+#include "testing/start_node.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::datadir {
@@ -347,7 +348,7 @@ TEST_P(SnapshotCrash, AMissingStateIsReportedAsDamage) {
   }
   const auto receiver = Open("receiver");
   receiver->node().SetScheduler([](bool) {});
-  ASSERT_TRUE(receiver->node().Start().ok());
+  ASSERT_TRUE(testing::StartNode(receiver->node()).ok());
   EXPECT_NE(receiver->Describe({}).damage.find("state-0123456789abcdef"), std::string::npos);
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"}) << "and nothing is removed";
 }
@@ -395,7 +396,7 @@ TEST_P(SnapshotCrash, ABackupRestoresIntoANewDataDirectory) {
     ASSERT_NE(engine, nullptr);
     EXPECT_EQ(DigestOf(*engine), sent_);
     engine->node().SetScheduler([](bool) {});
-    const Status started = engine->node().Start();
+    const Status started = testing::StartNode(engine->node());
     ASSERT_TRUE(started.ok()) << started.ToString();
     EXPECT_EQ(engine->node().GetStatus().membership.voters, std::vector<raft::NodeId>{2});
     EXPECT_GT(engine->node().GetStatus().term, 4u);

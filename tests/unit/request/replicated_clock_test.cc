@@ -8,6 +8,7 @@
 #include "request/engine.h"
 #include "request/internal_write.h"
 #include "testing/manual_clock.h"
+#include "testing/start_node.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 
@@ -30,7 +31,7 @@ class ReplicatedClock : public ::testing::Test {
     ASSERT_TRUE(opened.ok()) << opened.status().ToString();
     engine_ = std::move(*opened);
     engine_->node().SetScheduler([](bool) {});
-    ASSERT_TRUE(engine_->node().Start().ok());
+    ASSERT_TRUE(testing::StartNode(engine_->node()).ok());
   }
   std::string Write(const std::vector<std::string>& args) {
     return ToResp(ExecuteInternalWrite(engine_->node(), 0, args));

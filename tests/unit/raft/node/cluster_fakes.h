@@ -15,6 +15,7 @@
 
 #include "raft/node/entry_codec.h"
 #include "raft/node/node.h"
+#include "testing/start_node.h"
 #include "testing/wait.h"
 #include "unit/raft/node/memory_log.h"
 
@@ -157,7 +158,7 @@ class Host final : public Peers {
   ~Host() override { Stop(); }
 
   void Start() {
-    ASSERT_TRUE(node_.Start().ok());
+    ASSERT_TRUE(testing::StartNode(node_).ok());
     thread_ = std::thread([this] { Run(); });
   }
   void Stop() {

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "cluster_fakes.h"
+#include "testing/start_node.h"
 
 namespace kiwi::raft {
 namespace {
@@ -67,7 +68,7 @@ class LoneNodeTest : public ::testing::Test {
   ~LoneNodeTest() override { node_.Stop(); }
   void Start() {
     node_.SetScheduler([this](bool) { apply_asked_ = true; });
-    ASSERT_TRUE(node_.Start().ok());
+    ASSERT_TRUE(testing::StartNode(node_).ok());
   }
   // Applies entries like a worker of the server.
   void ApplyIfAsked() {
@@ -245,7 +246,7 @@ TEST(LivenessTest, DueCheckpointStartsWithoutFurtherWrites) {
       &SystemClock());
   std::atomic<bool> asked{false};
   node.SetScheduler([&](bool) { asked = true; });
-  ASSERT_TRUE(node.Start().ok());
+  ASSERT_TRUE(testing::StartNode(node).ok());
   machine.holds_checkpoints = true;
   std::deque<Write> writes;
   const auto apply_until = [&](const auto& condition, const char* what) {

@@ -14,6 +14,7 @@
 
 #include "raft/node/node.h"
 #include "testing/manual_clock.h"
+#include "testing/start_node.h"
 #include "unit/raft/node/memory_log.h"
 #include "unit/raft/node/node_fakes.h"
 
@@ -115,7 +116,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         &clock_);
     node_->SetPeers(this);
     node_->SetScheduler([raw = node_.get()](bool) { raw->ApplyCommitted(MayBlock::kYes); });
-    ASSERT_TRUE(node_->Start().ok());
+    ASSERT_TRUE(testing::StartNode(*node_).ok());
   }
   void Lead() {
     Start();

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "raft/node/node.h"
+#include "testing/start_node.h"
 #include "unit/raft/node/memory_log.h"
 #include "unit/raft/node/node_fakes.h"
 
@@ -125,7 +126,7 @@ class NodeReadsTest : public ::testing::Test {
     node->SetScheduler([this, raw = node.get()](bool) {
       if (served_) raw->ApplyCommitted(MayBlock::kYes);
     });
-    EXPECT_TRUE(node->Start().ok());
+    EXPECT_TRUE(testing::StartNode(*node).ok());
     return node;
   }
   static void Propose(Node& node, Write& write) {

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "raft/node/entry_codec.h"
 #include "testing/memory_storage.h"
+#include "testing/start_node.h"
 #include "testing/wait.h"
 
 namespace kiwi::raft {
@@ -218,7 +219,7 @@ TEST_P(NodeTest, ClusterMemberRefusesToStartWithoutPeers) {
     (learner ? group.learners : group.voters).push_back(2);
     ASSERT_TRUE(storage_.SetMembership(group).ok());
     const auto node = MakeNode(&machine_);
-    const Status status = node->Start();
+    const Status status = testing::StartNode(*node);
     EXPECT_EQ(status.code(), StatusCode::kConfig);
     EXPECT_NE(status.message().find("raft.port"), std::string::npos) << status.ToString();
   }
@@ -226,7 +227,7 @@ TEST_P(NodeTest, ClusterMemberRefusesToStartWithoutPeers) {
 
 TEST_P(NodeTest, SingleVoterServesAtOnce) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   EXPECT_TRUE(node->ReadAllowed());
   std::deque<TestProposal> proposals;
   std::vector<std::string> expected;
@@ -243,7 +244,7 @@ TEST_P(NodeTest, SlowEntriesAreLeftToWorkers) {
   const auto node = MakeNode(&machine_);
   std::atomic<int> asked{0};
   node->SetScheduler([&](bool fast) { asked += !fast; });
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   TestProposal first("first"), second("second");
   machine_.held = true;
   node->Propose(&first);
@@ -288,7 +289,7 @@ TEST_P(NodeTest, SlowEntriesAreLeftToWorkers) {
 TEST_P(NodeTest, UrgentWriteOvertakesThrottledWrites) {
   const auto node = MakeNode(&machine_);
   node->SetScheduler([](bool) {});  // the applier is busy
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   std::deque<TestProposal> others;
   TestProposal first("first", scheduler::Priority::kHigh);
   TestProposal urgent("urgent", scheduler::Priority::kHigh);
@@ -312,7 +313,7 @@ TEST_P(NodeTest, UrgentWriteOvertakesThrottledWrites) {
 
 TEST_P(NodeTest, AnswersProposersOfManyThreads) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   constexpr int kThreads = 4;
   constexpr int kEach = 500;
   std::vector<std::thread> threads;
@@ -332,7 +333,7 @@ TEST_P(NodeTest, AnswersProposersOfManyThreads) {
 
 TEST_P(NodeTest, SyncsOnRequestInEveryMode) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   TestProposal proposal("write");
   Propose(*node, proposal);
   WaitUntil([&] { return proposal.applied.load(); }, "the proposal is applied");
@@ -345,7 +346,7 @@ TEST_P(NodeTest, SyncsOnRequestInEveryMode) {
 TEST_P(NodeTest, RestartAppliesLogAgain) {
   {
     const auto node = MakeNode(&machine_);
-    ASSERT_TRUE(node->Start().ok());
+    ASSERT_TRUE(testing::StartNode(*node).ok());
     TestProposal proposal("kept");
     Propose(*node, proposal);
     WaitUntil([&] { return proposal.applied.load(); }, "the proposal is applied");
@@ -353,14 +354,14 @@ TEST_P(NodeTest, RestartAppliesLogAgain) {
   }
   OutcomeRecorder again;
   const auto node = MakeNode(&again);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   EXPECT_EQ(again.names(), std::vector<std::string>{"kept"});
   node->Stop();
 }
 
 TEST_P(NodeTest, RecoversFromFullDisk) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   storage_.Fail(true);
   TestProposal caught("caught");
   Propose(*node, caught);
@@ -386,7 +387,7 @@ TEST_P(NodeTest, RecoversFromFullDisk) {
 
 TEST_P(NodeTest, CheckpointShrinksLog) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   for (int i = 0; i < 20; ++i) {
     TestProposal proposal("x");
     Propose(*node, proposal);
@@ -404,7 +405,7 @@ TEST_P(NodeTest, CheckpointShrinksLog) {
 TEST_P(NodeTest, RetriesFailedCheckpointAndRefusesWritesWhileLogIsFull) {
   log_max_bytes_ = 2000;
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   machine_.disk_full = true;
   for (bool refused = false; !refused;) {
     TestProposal proposal(std::string(100, 'x'));
@@ -433,7 +434,7 @@ TEST_P(NodeTest, RetriesFailedCheckpointAndRefusesWritesWhileLogIsFull) {
 TEST_P(NodeTest, SlowCheckpointPacesWritesByPriority) {
   log_max_bytes_ = 40'000;  // The checkpoint's headroom is half of this.
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   machine_.saved_bytes = 0;
   node->applier().RequestCheckpoint();
   WaitUntil([&] { return machine_.paced.load(); }, "the checkpoint to run");
@@ -457,7 +458,7 @@ TEST_P(NodeTest, SlowCheckpointPacesWritesByPriority) {
 
 TEST_P(NodeTest, RetriesFailedCompaction) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   TestProposal before("before");
   Propose(*node, before);
   WaitUntil([&] { return before.applied.load(); }, "a write");
@@ -479,7 +480,7 @@ TEST_P(NodeTest, RetriesFailedCompaction) {
 TEST_P(NodeTest, OversizedWriteDoesNotBlockLaterOnes) {
   log_max_bytes_ = 1000;
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   for (const size_t size : {2000, 10, 3000, 3000, 10}) {
     TestProposal proposal(std::string(size, 'x'));
     Propose(*node, proposal);
@@ -494,7 +495,7 @@ INSTANTIATE_TEST_SUITE_P(Always, SyncedNodeTest, ::testing::Values(FsyncMode::kA
 
 TEST_P(SyncedNodeTest, AppliesOnlyDurableEntriesAndBatchesWaitingOnes) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   const uint64_t composed = node->GetStatus().entries_proposed;
   storage_.Hold();
   TestProposal first("first");
@@ -518,7 +519,7 @@ TEST_P(SyncedNodeTest, AppliesOnlyDurableEntriesAndBatchesWaitingOnes) {
 
 TEST_P(SyncedNodeTest, RecordsLogTimesOnRequest) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   TestProposal timed("timed");
   TestProposal other("other");
   timed.timed = true;
@@ -543,7 +544,7 @@ TEST_P(SyncedNodeTest, RecordsLogTimesOnRequest) {
 
 TEST_P(SyncedNodeTest, SingleNodeCountsOneElection) {
   const auto node = MakeNode(&machine_);
-  ASSERT_TRUE(node->Start().ok());
+  ASSERT_TRUE(testing::StartNode(*node).ok());
   const ClusterStats stats = node->GetStats();
   EXPECT_EQ(stats.elections_begun, 1U);
   EXPECT_EQ(stats.elections_won, 1U);
