@@ -247,7 +247,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
   // A sole voter knows only the users of its checkpoint until its replay has ended.
-  if (needs_proof && gate_->loading() && node_->membership().voters.size() == 1)
+  if (needs_proof && gate_->loading() && !command.Is(Special::kShutdown) &&
+      node_->membership().voters.size() == 1)
     return recorder_->Reject(batch, request, gate_->Error());
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());

@@ -196,15 +196,19 @@ void Engine::ApplyLogIfFenced() {
 
 Result<std::string> Engine::ReadUsers() {
   if (node_->membership().voters.empty()) return commands::EncodeUsers(disk_->surviving_records());
+  if (disk_->identity().fenced_by == 0) return EncodeUsers(*keyspace_);
   ApplyLogIfFenced();
-  const raft::LogIndex applied = node_->applied_index();
-  keyspace::Records users;
-  KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
   // A fenced node may be stuck at a record that it cannot apply. Include the ACL user changes from
   // its unapplied entries too, because the node may have acknowledged them.
-  if (disk_->identity().fenced_by != 0)
-    KIWI_RETURN_IF_ERROR(ApplyUserChanges(disk_->log(), applied + 1, users));
+  keyspace::Records users;
+  KIWI_RETURN_IF_ERROR(ReadUsersAfterLog(&users));
   return commands::EncodeUsers(users);
+}
+
+Status Engine::ReadUsersAfterLog(keyspace::Records* users) {
+  const raft::LogIndex applied = node_->applied_index();
+  KIWI_RETURN_IF_ERROR(users->Load(EncodeUsers(*keyspace_)));
+  return ApplyUserChanges(disk_->log(), applied + 1, *users);
 }
 
 Status Engine::StageOwn() {

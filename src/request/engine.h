@@ -67,6 +67,9 @@ class Engine {
   // Returns the newest ACL users that this node knows, encoded as the answer to
   // identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
+  // Fills the empty `users` with the ACL users that this node will have once it has applied its
+  // whole log. Reads the unapplied entries from the disk.
+  Status ReadUsersAfterLog(keyspace::Records* users);
   // Rewrites the identity file and the log summary, encrypted with the current master key. Returns
   // kAborted once StopScrubber has been called.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);

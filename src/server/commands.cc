@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/metrics/report.h"
 #include "base/text.h"
+#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
@@ -18,6 +19,7 @@
 #include "commands/core/spec.h"
 #include "config/config.h"
 #include "keyspace/slot_states.h"
+#include "request/engine.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 #include "storage/fs/filesystem.h"
@@ -156,6 +158,20 @@ void RefuseModule(Context& ctx) {
   ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
 }
 
+// A sole voter that is loading has checked the login against outdated users. Returns true if
+// neither the rest of its log nor its configuration will change the client's user.
+bool LoginOutlastsReplay(server::Components& parts, const acl::AclUser& user) {
+  if (parts.engine->node().membership().voters.size() != 1) return true;
+  if (!parts.client_gate.loading()) {  // The replay may have ended since the command was admitted.
+    const acl::AclUserRef now = parts.users.Find(user.name);
+    return now != nullptr && now->digest == user.digest;
+  }
+  keyspace::Records users;
+  return parts.engine->ReadUsersAfterLog(&users).ok() &&
+         acl::UserDigest(users, user.name) == user.digest &&
+         acl::FileUsersInForce(users, parts.cluster_users.table());
+}
+
 void Shutdown(Context& ctx) {
   const Args options = ctx.args.subspan(1);
   const auto count = [options](std::string_view name) {
@@ -173,9 +189,13 @@ void Shutdown(Context& ctx) {
   if (save + nosave + now + force != std::ssize(options) || (save > 0 && nosave > 0))
     return ctx.reply.Error(kSyntaxError);
 
+  server::Components& parts = *ctx.server->components;
+  if (!LoginOutlastsReplay(parts, ctx.session->user()))
+    return ctx.reply.Error(parts.client_gate.Error());
   backup::RdbSaver& saver = ctx.server->backups->saver;
+  const bool may_save = nosave == 0 && !parts.client_gate.loading();  // As in Redis.
   Status saved;
-  if (save > 0 || (nosave == 0 && saver.has_save_points())) {
+  if (may_save && (save > 0 || saver.has_save_points())) {
     const scheduler::WorkerPool::LongWait wait;
     saved = saver.Save();
   }
@@ -184,7 +204,7 @@ void Shutdown(Context& ctx) {
                            std::string(saved.message()));
   }
   saver.SkipSaveAtSignal();
-  ctx.server->components->hooks.request_shutdown(/*hurried=*/nosave > 0 || now > 0);
+  parts.hooks.request_shutdown(/*hurried=*/nosave > 0 || now > 0);
   ctx.session->CloseAfterReply();  // As in Redis, a successful SHUTDOWN sends no reply.
 }
 
@@ -215,7 +235,7 @@ constexpr CommandSpec kServerCommands[] = {
          {"[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "1.0.0",
           "O(N) where N is the number of keys to save",
           "Stops the server. With SAVE, or if the option save is set, writes the RDB file first."},
-         {.for_recovery = true}),
+         {.special = Special::kShutdown, .for_recovery = true}),
     Spec("time", Time, 1, kLoading | kStale | kFast, kNoKeys,
          {"", "2.6.0", "O(1)", "Returns the server's clock as Unix seconds and microseconds."},
          {.tips = "nondeterministic_output",

@@ -49,6 +49,8 @@ namespace kiwi::server {
 struct ProcessHooks {
   std::function<void(bool hurried)> request_shutdown;  // `hurried` skips the last checkpoint.
   std::function<void()> request_restart;
+  // Server::Start polls this during a long replay, and gives up if it returns true.
+  std::function<bool()> stop_requested = [] { return false; };
   // Server::Start calls this just before it binds the metrics port and accepts clients. May block.
   std::function<Status()> before_clients = [] { return Status(); };
   Faults* faults = nullptr;  // Null unless fault injection is enabled.

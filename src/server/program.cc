@@ -56,7 +56,9 @@ int Fail(const Status& status) {
 // the ExitDeadline before any object whose destructor may hang, so that it outlives that object.
 class ExitDeadline {
  public:
+  // Only the first call counts.
   void Begin(int64_t ms) {
+    if (begun_.exchange(true)) return;
     const Status started = thread_.StartLoop("kiwi-exit", [this, ms] { Run(ms); });
     if (!started.ok()) {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
@@ -75,9 +77,57 @@ class ExitDeadline {
     _exit(exit_code_);
   }
 
+  std::atomic<bool> begun_{false};
   std::atomic<int> exit_code_{1};
   ServiceThread thread_;  // Declared last, because the thread uses exit_code_.
 };
+
+// Returns true if a signal that stops the server is waiting for WaitForEnd. Any thread may call it.
+bool StopSignalPending() {
+  sigset_t pending;
+  return sigpending(&pending) == 0 &&
+         (sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1);
+}
+
+// Calls `act` on `thread` while a stop signal is pending, for steps that keep the main thread busy.
+Status OnStopSignal(ServiceThread* thread, std::function<void()> act) {
+  return thread->Start("kiwi-signals", /*period_ms=*/100, [act = std::move(act)] {
+    if (StopSignalPending()) act();
+  });
+}
+
+// Starts the server. A sole voter may spend long in one record of its replay, so a stop signal
+// calls `begin_shutdown` meanwhile.
+Status StartServer(Server& server, const std::function<void()>& begin_shutdown) {
+  ServiceThread watch;
+  KIWI_RETURN_IF_ERROR(OnStopSignal(&watch, begin_shutdown));
+  return server.Start();
+}
+
+// Restores a backup if the command line names one, and loads the data. A stop signal meanwhile ends
+// the process at once. That is safe, because the node has served nobody yet, and every step is
+// written to survive a crash. An orderly stop would only have to free the half-loaded data.
+Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& line,
+                                                    const ServerOptions& options, Clock* clock) {
+  std::atomic<bool> restoring{!line.restore_from.empty()};
+  ServiceThread watch;
+  KIWI_RETURN_IF_ERROR(OnStopSignal(&watch, [&restoring] {
+    const bool unfinished = restoring;
+    KIWI_LOG(kInfo, "stopped {}",
+             unfinished ? "before the restore was complete" : "while loading the data");
+    FlushLog();
+    _exit(unfinished ? 1 : 0);
+  }));
+  if (restoring) {
+    KIWI_ASSIGN_OR_RETURN(const backup::Target until,
+                          backup::ParseTarget(line.until_index, line.until_time));
+    KIWI_RETURN_IF_ERROR(
+        backup::StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
+                           options.peers.sets_users ? &options.users : nullptr, clock));
+    restoring = false;
+  }
+  return request::Engine::Open(options.engine, clock);
+}
 
 // Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed
 // standard error would write its log into whatever file was opened first.
@@ -110,13 +160,6 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates,
     KIWI_LOG(kInfo, "ignored a signal that does not stop the server signal={} from_pid={}",
              received, info.si_pid);
   }
-}
-
-// Returns true if another SIGTERM or SIGINT has arrived during the shutdown.
-bool StopSignalPending() {
-  sigset_t pending;
-  sigpending(&pending);
-  return sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1;
 }
 
 // Returns true if the options make this signal act like SHUTDOWN NOW or SHUTDOWN NOSAVE.
@@ -204,14 +247,6 @@ int CheckConfig(const config::CommandLine& line) {
   return 0;
 }
 
-Status MaybeRestore(const config::CommandLine& line, const ServerOptions& options, Clock* clock) {
-  if (line.restore_from.empty()) return {};
-  KIWI_ASSIGN_OR_RETURN(const backup::Target until,
-                        backup::ParseTarget(line.until_index, line.until_time));
-  return backup::StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
-                            options.peers.sets_users ? &options.users : nullptr, clock);
-}
-
 // Re-executes this program. The new process image inherits the blocked signals. Returns only on
 // failure.
 int Restart(std::vector<std::string> args) {
@@ -279,8 +314,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { Restart(restart_args); };
-  if (const Status s = MaybeRestore(line, options, &clock); !s.ok()) return Fail(s);
-  Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
+  Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, options, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (fault_options.poison) fault::EnablePoison();
@@ -299,6 +333,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                        kill(getpid(), SIGTERM);
                      },
                  .request_restart = [] { kill(getpid(), SIGUSR1); },
+                 .stop_requested = StopSignalPending,
                  .before_clients =
                      [&] {
                        loading.Stop();
@@ -309,7 +344,11 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   parts.membership.identity.SetNextStart(
       [&] { return ReadNextStart(line, config, parts.engine->disk().remembered_membership()); });
   BindSettings(&config, &server);
-  if (const Status s = server.Start(); !s.ok()) return Fail(s);
+  const auto begin_shutdown = [&] {
+    parts.engine->applier().watch().CancelRestart();
+    deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
+  };
+  if (const Status s = StartServer(server, begin_shutdown); !s.ok()) return Fail(s);
   // Readiness waits for the replay, but not for a quorum, or the first node could never start.
   int received =
       WaitForEnd(signals, options.tls.get(), [&parts] { return !parts.client_gate.loading(); });
@@ -321,20 +360,22 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
     received = WaitForEnd(signals, options.tls.get());
   }
   KIWI_LOG(kInfo, "shutting down signal={}", received);
+  // As in Redis, a node that is loading saves nothing.
+  const bool half_loaded = parts.client_gate.loading();
   // Set the exit deadline only for a shutdown. During a restart, a forced exit would leave the
   // server down.
   if (received != SIGUSR1) {
-    parts.engine->applier().watch().CancelRestart();
-    deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
+    begin_shutdown();
     service.AnnounceStopping();
     server.StepDown();
-    parts.backups.saver.SaveAtSignal(received, server.shutdown_timeout_ms() - kClosingMs);
+    if (!half_loaded)
+      parts.backups.saver.SaveAtSignal(received, server.shutdown_timeout_ms() - kClosingMs);
   }
   if (received == SIGUSR1) parts.acceptor.ports().KeepAcrossExec();
   server.Stop();
   if (received == SIGUSR1) return kRestart;
   if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
-  if (IsHurried(received, config.Read(backup::SaveRows))) hurried = true;
+  if (half_loaded || IsHurried(received, config.Read(backup::SaveRows))) hurried = true;
   server.WriteLastCheckpoint([&hurried] { return hurried || StopSignalPending(); });
   parts.engine->LeaveMemory();
   KIWI_LOG(kInfo, "stopped");

@@ -18,6 +18,7 @@ constexpr int64_t kCheckInPatienceNs = 3'000'000'000;
 constexpr int64_t kRedirectNsMax = 1'000'000'000;
 // The part of the shutdown timeout that is left for removing an unfinished checkpoint and exiting.
 constexpr int64_t kExitingMs = 1000;
+constexpr int64_t kStopPollMs = 20;
 constexpr std::chrono::milliseconds kQuietPeriod{100};
 
 bool HasOtherVoters(Components& parts) {
@@ -145,10 +146,8 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(node.Open());
   KIWI_ASSIGN_OR_RETURN(const bool replayed, node.ServeAlone(membership::kLoadingPauseMs));
   if (!replayed) {
-    // Tell clients and probes that the node is loading. Everything else still waits for the replay.
-    parts_.membership.health.SetReplayingAlone(true);
-    KIWI_RETURN_IF_ERROR(ServeClients());
-    KIWI_RETURN_IF_ERROR(node.ServeAlone().status());
+    KIWI_ASSIGN_OR_RETURN(const bool finished, ReplayWhileServing());
+    if (!finished) return {};
   }
   if (parts_.path.admission.lacks_shard_options()) {
     return {StatusCode::kInvalidArgument,
@@ -168,6 +167,17 @@ Status Server::StartComponents() {
   parts_.cluster_config.ApplyIfAlone();
   parts_.membership.health.SetReplayingAlone(false);
   return replayed ? ServeClients() : Status();
+}
+
+// The components that act on the data still wait for the replay.
+Result<bool> Server::ReplayWhileServing() {
+  parts_.membership.health.SetReplayingAlone(true);
+  KIWI_RETURN_IF_ERROR(ServeClients());
+  while (!parts_.hooks.stop_requested()) {
+    Result<bool> replayed = parts_.engine->node().ServeAlone(kStopPollMs);
+    if (!replayed.ok() || *replayed) return replayed;
+  }
+  return false;
 }
 
 Status Server::ServeClients() {

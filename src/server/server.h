@@ -33,7 +33,8 @@ class Server {
   ~Server();
 
   // Binds the ports, starts the Raft node, and then accepts clients. A sole voter has replayed its
-  // log when this returns. After an error the server is stopped.
+  // log when this returns, unless ProcessHooks::stop_requested has ended the wait; the caller must
+  // then stop the server. After an error the server is stopped.
   Status Start();
   // Begins the shutdown: the node stops being ready, and hands over the leadership. Idempotent.
   void StepDown();
@@ -53,6 +54,8 @@ class Server {
  private:
   void FollowUsers();
   Status StartComponents();
+  // Answers LOADING until a sole voter has replayed its log. Returns false if a stop comes first.
+  Result<bool> ReplayWhileServing();
   // Starts the health check, the metrics endpoint and the net loops.
   Status ServeClients();
 

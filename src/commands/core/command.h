@@ -263,6 +263,7 @@ enum class Special : uint8_t {
   kTracking,     // Subscribes the connection to key invalidation messages.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.
+  kShutdown,     // Checks the login itself while a sole voter replays its log.
   kClient,       // The CLIENT container command.
   kTrace,        // Sets the trace context for the connection's later requests.
   kReplconf,     // Carries the acknowledgements of a Redis replica.

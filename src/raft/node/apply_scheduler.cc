@@ -64,13 +64,21 @@ void ApplyScheduler::ApplyCommitted(MayBlock may_block) {
   ApplyFor(may_block == MayBlock::kYes ? kWorkerApplyNs : kLoopApplyNs, may_block);
 }
 
-void ApplyScheduler::ApplyAll() {
+void ApplyScheduler::StopAfter(LogIndex last) {
+  stop_after_.store(last);
   for (;;) {
     ApplyFor(kNoBudget, MayBlock::kYes);
     MutexLock lock(mu_);
     if (applying_.empty()) parts_.driver->TakeCommitted(&applying_);
-    if (applying_.empty() && !apply_wanted_.load()) return;
+    if (Stopped() || (applying_.empty() && !apply_wanted_.load())) return;
   }
+}
+
+bool ApplyScheduler::Stopped() const {
+  const LogIndex last = stop_after_.load();
+  if (last == kNoLimit || applying_.empty()) return false;
+  // The log already names a staged snapshot, so the next start loads it.
+  return applying_.front().stage != nullptr || applying_.front().entry.index > last;
 }
 
 void ApplyScheduler::TryBetweenEntries(FunctionRef<void()> run) {
@@ -93,7 +101,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       if (entries_left) break;
       checkpoint_left = !MaybeBeginCheckpoint(may_block);
       if (applying_.empty()) parts_.driver->TakeCommitted(&applying_);
-      if (applying_.empty()) break;
+      if (applying_.empty() || Stopped()) break;
       entries_left = budget.Spent() || !ApplyOne(applying_.front(), may_block);
       if (entries_left) break;
       applying_.pop_front();
@@ -101,7 +109,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
     // Reporting progress may make the core hand out more committed entries. Apply those on this
     // thread too.
     PendingActions actions = parts_.driver->OnApplied(tracker_.seen());
-    if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
+    if (std::exchange(actions.apply, false) && !Stopped()) apply_wanted_.store(true);
     mu_.Unlock();
     parts_.driver->Dispatch(actions);
     if (entries_left || checkpoint_left) parts_.schedule_worker();

@@ -52,8 +52,9 @@ class ApplyScheduler {
   Status Open() KIWI_EXCLUDES(mu_);
   // Applies committed entries for a bounded time, unless another thread is already applying.
   void ApplyCommitted(MayBlock may_block) KIWI_EXCLUDES(mu_);
-  // Applies all entries committed so far, waiting for another applying thread if necessary.
-  void ApplyAll() KIWI_EXCLUDES(mu_);
+  // Applies the committed entries up to `last`, waiting for another applying thread if necessary.
+  // From then on, no thread applies a later entry.
+  void StopAfter(LogIndex last) KIWI_EXCLUDES(mu_);
   // Calls `run` between two entries, or does nothing if another thread is applying. May block.
   void TryBetweenEntries(FunctionRef<void()> run) KIWI_EXCLUDES(mu_);
 
@@ -79,6 +80,8 @@ class ApplyScheduler {
   bool ApplyCommands(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool MaybeBeginCheckpoint(MayBlock may_block) KIWI_REQUIRES(mu_);
   void InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) KIWI_REQUIRES(mu_);
+  // Returns true if the next entry lies beyond the limit of StopAfter.
+  bool Stopped() const KIWI_REQUIRES(mu_);
   bool CheckpointDue() const KIWI_REQUIRES(mu_);
   void Track(const Entry& entry) KIWI_REQUIRES(mu_);
   bool MarkDue() const KIWI_REQUIRES(mu_);
@@ -94,6 +97,7 @@ class ApplyScheduler {
   // Set by a thread that wants entries applied. If another thread holds mu_ at the time, the holder
   // checks this flag after unlocking.
   std::atomic<bool> apply_wanted_{false};
+  std::atomic<LogIndex> stop_after_{kNoLimit};
   metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Written only under mu_.
 
   Mutex mu_;

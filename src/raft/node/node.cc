@@ -145,10 +145,10 @@ void Node::Close() {
   persister_.Stop();
 
   // Stop the background fetcher. The core then reads the log synchronously, so that this thread can
-  // apply all committed entries.
+  // apply the entries whose clients wait here. The rest of a replay would serve nobody.
   fetcher_.Stop();
   driver_.Update([](Core& core) { core.OnEntriesFetched(); });
-  applier_.ApplyAll();
+  applier_.StopAfter(proposer_.last_proposed());
   if (!storage_failed()) {
     const Status status = log_->Sync();
     stopped_clean_ = status.ok();

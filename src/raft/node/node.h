@@ -106,6 +106,7 @@ class Node {
   // again.
   Result<bool> ServeAlone(int64_t patience_ms);
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
+  // Other committed entries may stay unapplied until the next start.
   // A running checkpoint continues. Idempotent.
   void Close();
   // Shortens the next start with a checkpoint, as CheckpointScheduler::Finish describes, and then

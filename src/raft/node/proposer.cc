@@ -216,6 +216,7 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   }
   leaderless_since_ns_.reset();
   throttle_.Add(entry.index, draft.throttled_bytes);
+  last_proposed_.store(entry.index, std::memory_order_relaxed);
   tracker_.OnAppended(std::move(entry));
   entries_proposed_.fetch_add(1, std::memory_order_relaxed);
 }

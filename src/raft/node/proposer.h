@@ -113,6 +113,8 @@ class Proposer final : public ForwardedProposals {
   // Returns true while bulk proposals wait for a checkpoint that shortens the log.
   bool holds_bulk() const;
   uint64_t entries_proposed() const { return entries_proposed_.load(); }
+  // Returns the index of the last entry that this proposer has built, or 0.
+  LogIndex last_proposed() const { return last_proposed_.load(); }
   size_t forwarded_bytes() const KIWI_EXCLUDES(mu_);
   size_t CountAppended() const KIWI_EXCLUDES(mu_);
   struct Flow {
@@ -192,6 +194,7 @@ class Proposer final : public ForwardedProposals {
   std::atomic<bool> throttled_{false};  // Low-priority proposals wait for the applier to catch up.
   std::atomic<bool> resend_due_{false};
   std::atomic<uint64_t> entries_proposed_{0};
+  std::atomic<LogIndex> last_proposed_{0};
   Term applied_term_ = 0;  // Applier only.
 
   mutable Mutex mu_;
