@@ -178,7 +178,7 @@ model: test-deps programs ## compare random commands with Valkey and between nod
 	@$(SOAK) tests/integration/commands/model_test.py --seconds=$(or $(SECONDS),inf)
 
 matrix: test-deps programs ## compare every command with Valkey in all pairs of context, condition and size (SEED=7)
-	@$(PYTEST) --soak --seed=$(or $(SEED),$$RANDOM) tests/integration/matrix
+	@$(PYTEST) --soak --seed=$(or $(SEED),$$RANDOM) tests/integration/matrix --ignore=tests/integration/matrix/cost_test.py
 
 roundtrip: test-deps programs ## save and load random data, users and options in every format (SECONDS=600 SEED=7)
 	@$(SOAK) tests/integration/durability/roundtrip_test.py --seconds=$(or $(SECONDS),600)
@@ -252,8 +252,11 @@ fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_
 	@$(NINJA) build-fuzz $(or $(ONLY),fuzzers)
 	@utils/fuzz.py --build build-fuzz --jobs $(JOBS) --seconds $(or $(SECONDS_EACH),60) $(addprefix --only=,$(ONLY))
 
-scripts: build ## compare random Lua programs with Valkey, and each command's time with its charge (SEED=7)
-	@$(SOAK) tests/integration/commands/lua_test.py tests/integration/matrix/cost_test.py
+scripts: build ## compare random Lua programs with Valkey (SEED=7)
+	@$(SOAK) tests/integration/commands/lua_test.py
+
+bounds: test-deps programs ## compare the time and memory of every command and value with its charge (SEED=7)
+	@$(SOAK) tests/integration/matrix/cost_test.py
 
 ### Benchmarks, which update docs/performance.md and docs/performance-details.md
 

@@ -291,6 +291,10 @@ class Server:
     def rss_bytes(self):
         return self._memory("VmRSS")
 
+    def data_bytes(self):
+        """Returns the size of the writable mappings, which RLIMIT_DATA limits."""
+        return self._memory("VmData")
+
     def peak_bytes(self):
         """Returns the highest resident memory since the start or since forget_peak()."""
         return self._memory("VmHWM")
