@@ -5,6 +5,7 @@
 #include <span>
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
@@ -18,6 +19,23 @@ constexpr int kDepthMax = 22;
 bool Full(uint32_t count, uint32_t capacity) { return count >= capacity - capacity / 8 - 1; }
 
 }  // namespace
+
+uint32_t HashOfElement(std::string_view element, uint64_t seed) {
+  return static_cast<uint32_t>(Hash64(element, seed) >> 32);
+}
+
+void StoredHash::Write(std::string_view element, uint64_t seed, char* after) {
+  if (Bytes(element) == 0) return;
+  const uint32_t hash = HashOfElement(element, seed);
+  std::memcpy(after, &hash, sizeof(hash));
+}
+
+uint32_t StoredHash::Read(std::string_view element, uint64_t seed, const char* after) {
+  if (Bytes(element) == 0) return HashOfElement(element, seed);
+  uint32_t hash = 0;
+  std::memcpy(&hash, after, sizeof(hash));
+  return hash;
+}
 
 FieldIndex::FieldIndex() { directory_.push_back(NewSegment(kSegmentBytesMin, 0)); }
 

@@ -5,11 +5,31 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <string_view>
 #include <vector>
 
 #include "base/function_ref.h"
 
 namespace kiwi::keyspace {
+
+// Returns the hash under which a field or a member is indexed.
+uint32_t HashOfElement(std::string_view element, uint64_t seed);
+
+// The hash of a long element, stored after it in its node. Removing another element moves the last
+// one, which the index must then find; hashing it anew would make a cheap call arbitrarily slow.
+// `after` is the place in the node that Bytes(element) reserves.
+class StoredHash {
+ public:
+  static constexpr size_t Bytes(std::string_view element) {
+    return element.size() > kHashedBytesMax ? sizeof(uint32_t) : 0;
+  }
+  static void Write(std::string_view element, uint64_t seed, char* after);
+  // Returns HashOfElement(element, seed).
+  static uint32_t Read(std::string_view element, uint64_t seed, const char* after);
+
+ private:
+  static constexpr size_t kHashedBytesMax = 1024;
+};
 
 class FieldIndex {
  public:

@@ -2,9 +2,9 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <cstring>
 #include <new>
 
-#include "base/hash.h"
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
 #include "keyspace/types/hash_value.h"
@@ -60,10 +60,12 @@ void FieldsImage::Emit(FunctionRef<void(std::string_view)> emit) const {
   emit(bytes);
 }
 
-FieldNode* FieldNode::New(std::string_view field, std::string_view value) {
-  void* memory = Allocate(sizeof(FieldNode) + PackedHash::EntryBytes(field, value));
+FieldNode* FieldNode::New(std::string_view field, std::string_view value, uint64_t hash_seed) {
+  const size_t size = PackedHash::EntryBytes(field, value);
+  void* memory = Allocate(sizeof(FieldNode) + size + StoredHash::Bytes(field));
   char* const bytes = static_cast<char*>(memory) + sizeof(FieldNode);
   PackedHash::Write(PackedHash::Write(bytes, field), value);
+  StoredHash::Write(field, hash_seed, bytes + size);
   return new (memory) FieldNode;
 }
 
@@ -73,7 +75,10 @@ FieldNode* FieldNode::Ref() {
     const auto more = static_cast<uint8_t>(refs + 1);
     if (refs_.compare_exchange_weak(refs, more, std::memory_order_relaxed)) return this;
   }
-  return New(field(), value());
+  void* const copy = Allocate(memory_bytes());
+  std::memcpy(static_cast<char*>(copy) + sizeof(FieldNode), bytes(),
+              packed().size() + StoredHash::Bytes(field()));
+  return new (copy) FieldNode;
 }
 
 void FieldNode::Unref() {
@@ -81,17 +86,13 @@ void FieldNode::Unref() {
 }
 
 size_t FieldNode::memory_bytes() const {
-  return AllocationSize(sizeof(FieldNode) + packed().size());
+  return AllocationSize(sizeof(FieldNode) + packed().size() + StoredHash::Bytes(field()));
 }
 
 HashTable::~HashTable() {
   for (size_t i = 0; i < size_; ++i) NodeAt(i)->Unref();
   for (size_t i = 0; i < piece_count(); ++i) std::free(static_cast<void*>(chunks_[i]));
   ResizeChunks(0);
-}
-
-uint32_t HashTable::HashOf(std::string_view field) const {
-  return static_cast<uint32_t>(Hash64(field, hash_seed_) >> 32);
 }
 
 size_t HashTable::Find(std::string_view field) const {
@@ -101,8 +102,9 @@ size_t HashTable::Find(std::string_view field) const {
     }
     return kNotFound;
   }
-  const uint32_t position = index_->Find(
-      HashOf(field), [&](uint32_t candidate) { return NodeAt(candidate)->field() == field; });
+  const uint32_t position = index_->Find(HashOfElement(field, hash_seed_), [&](uint32_t candidate) {
+    return NodeAt(candidate)->field() == field;
+  });
   return position == FieldIndex::kNone ? kNotFound : position;
 }
 
@@ -131,19 +133,19 @@ void HashTable::Append(FieldNode* node) {
     indexed = 0;
   }
   for (; indexed < size_; ++indexed)
-    index_->Insert(HashOf(NodeAt(indexed)->field()), static_cast<uint32_t>(indexed));
+    index_->Insert(NodeAt(indexed)->Hash(hash_seed_), static_cast<uint32_t>(indexed));
 }
 
 void HashTable::Add(std::string_view field, std::string_view value) {
   if (size_ % kPieceFields != 0) PieceChanging(size_ / kPieceFields);
-  Append(FieldNode::New(field, value));
+  Append(FieldNode::New(field, value, hash_seed_));
 }
 
 void HashTable::SetValue(size_t i, std::string_view value) {
   PieceChanging(i / kPieceFields);
   FieldNode*& place = NodeAt(i);
   FieldNode* old = place;
-  place = FieldNode::New(old->field(), value);
+  place = FieldNode::New(old->field(), value, hash_seed_);
   node_bytes_ += place->memory_bytes();
   node_bytes_ -= old->memory_bytes();
   old->Unref();
@@ -161,9 +163,9 @@ void HashTable::RemoveAt(size_t i) {
   FieldNode* moved = NodeAt(last);
   if (--size_ <= kScannedFieldsMax / 2) index_.reset();
   if (index_ != nullptr) {
-    index_->Erase(HashOf(gone->field()), static_cast<uint32_t>(i));
+    index_->Erase(gone->Hash(hash_seed_), static_cast<uint32_t>(i));
     if (i != last)
-      index_->Move(HashOf(moved->field()), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
+      index_->Move(moved->Hash(hash_seed_), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
   }
   NodeAt(i) = moved;
   node_bytes_ -= gone->memory_bytes();
@@ -226,7 +228,7 @@ HashTable* HashTable::Load(int home, uint64_t hash_seed, ValueSource& in) {
     if (!in.GetString(&bytes)) return nullptr;
     field.assign(bytes);
     if (!in.GetString(&bytes) || table->Find(field) != kNotFound) return nullptr;
-    table->Append(FieldNode::New(field, bytes));
+    table->Append(FieldNode::New(field, bytes, hash_seed));
   }
   return has_expiries && !table->expiries_.Load(table->size(), in) ? nullptr : table.release();
 }

@@ -21,7 +21,7 @@ namespace kiwi::keyspace {
 // bytes in total.
 class FieldNode {
  public:
-  static FieldNode* New(std::string_view field, std::string_view value);
+  static FieldNode* New(std::string_view field, std::string_view value, uint64_t hash_seed);
   // Returns a new reference to this node, or a copy of the node if its reference count is at the
   // maximum.
   [[nodiscard]] FieldNode* Ref();
@@ -33,6 +33,7 @@ class FieldNode {
   // Returns the field and the value, each with its length prefix.
   std::string_view packed() const { return {bytes(), static_cast<size_t>(End(value()) - bytes())}; }
   size_t memory_bytes() const;
+  uint32_t Hash(uint64_t seed) const { return StoredHash::Read(field(), seed, End(value())); }
 
  private:
   FieldNode() = default;
@@ -116,7 +117,6 @@ class HashTable final : public PiecedBody {
   using Chunk = FieldNode**;
 
   FieldNode*& NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
-  uint32_t HashOf(std::string_view field) const;
   void Append(FieldNode* node);
   void ResizeChunks(size_t capacity);
 

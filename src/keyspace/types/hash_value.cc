@@ -337,8 +337,9 @@ ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspa
   const HashReader hash(object);
   const size_t size = hash.size();
   const bool expiring = object.has_expiring_fields();
-  std::shared_ptr<const FieldExpiries> expiries;
-  if (expiring) expiries = std::make_shared<FieldExpiries>(*object.field_expiries());
+  // Only a held cursor outlives the lock, so only that one needs its own copy of the expiry times.
+  std::shared_ptr<const FieldExpiries> expiries(std::shared_ptr<void>(), object.field_expiries());
+  if (expiring && hold != nullptr) expiries = std::make_shared<FieldExpiries>(*expiries);
   const auto visit_range = [range, expiries](auto& fields, size_t position,
                                              FunctionRef<void(const Element&)> visit) {
     fields.ForEach([&](HashField pair) {
@@ -444,8 +445,9 @@ std::optional<int64_t> LiveHash::GetExpiry(std::string_view field) const {
 uint64_t LiveHash::Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const {
   const HashReader stored(object_);
   if (!object_.has_expiring_fields()) return stored.Scan(cursor, count, visit);
+  size_t position = cursor == 0 ? stored.size() : std::min<size_t>(cursor, stored.size());
   return stored.Scan(cursor, count, [&](HashField pair) {
-    if (IsLive(table().Find(pair.field))) visit(pair);
+    if (IsLive(--position)) visit(pair);
   });
 }
 

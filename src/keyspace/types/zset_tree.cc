@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/hash.h"
 #include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
@@ -94,12 +93,13 @@ class ZsetImage final : public ValueImage {
 
 // --- nodes and chunks ---
 
-ScoredNode* ScoredNode::New(const ScoredMember& item) {
+ScoredNode* ScoredNode::New(const ScoredMember& item, uint64_t hash_seed) {
   KIWI_CHECK(item.member.size() <= UINT32_MAX, "member too large");
-  void* memory = Allocate(sizeof(ScoredNode) + item.member.size());
+  void* memory = Allocate(sizeof(ScoredNode) + item.member.size() + StoredHash::Bytes(item.member));
   auto* node = new (memory) ScoredNode(static_cast<uint32_t>(item.member.size()), item.score);
-  std::memcpy(static_cast<char*>(memory) + sizeof(ScoredNode), item.member.data(),
-              item.member.size());
+  char* const bytes = static_cast<char*>(memory) + sizeof(ScoredNode);
+  std::memcpy(bytes, item.member.data(), item.member.size());
+  StoredHash::Write(item.member, hash_seed, bytes + item.member.size());
   return node;
 }
 
@@ -107,7 +107,9 @@ void ScoredNode::Unref() {
   if (refs_.fetch_sub(1, std::memory_order_acq_rel) == 1) std::free(this);
 }
 
-size_t ScoredNode::memory_bytes() const { return AllocationSize(sizeof(ScoredNode) + size_); }
+size_t ScoredNode::memory_bytes() const {
+  return AllocationSize(sizeof(ScoredNode) + size_ + StoredHash::Bytes(item().member));
+}
 
 NodeChunk* NodeChunk::New(size_t count) {
   const size_t bytes = AllocationSize(sizeof(NodeChunk) + count * sizeof(ScoredNode*));
@@ -178,12 +180,8 @@ NodeChunk& ZsetTree::Own(NodeChunk*& chunk) {
   return *copy;
 }
 
-uint32_t ZsetTree::HashOf(std::string_view member) const {
-  return static_cast<uint32_t>(Hash64(member, hash_seed_) >> 32);
-}
-
 uint32_t ZsetTree::PositionOf(std::string_view member) const {
-  return index_.Find(HashOf(member),
+  return index_.Find(HashOfElement(member, hash_seed_),
                      [&](uint32_t position) { return NodeAt(position)->item().member == member; });
 }
 
@@ -304,13 +302,13 @@ void ZsetTree::Append(ScoredNode* node) {
   NodeChunk*& last = members_.back();
   last = NodeChunk::Fit(&Own(last), size_ % NodeChunk::kMax + 1);
   last->Insert(last->size, node);
-  index_.Insert(HashOf(node->item().member), static_cast<uint32_t>(size_));
+  index_.Insert(node->Hash(hash_seed_), static_cast<uint32_t>(size_));
   node_bytes_ += node->memory_bytes();
   ++size_;
 }
 
 void ZsetTree::Add(const ScoredMember& item) {
-  ScoredNode* const node = ScoredNode::New(item);
+  ScoredNode* const node = ScoredNode::New(item, hash_seed_);
   Append(node);
   InsertInOrder(node);
 }
@@ -320,7 +318,7 @@ void ZsetTree::SetScore(std::string_view member, double score) {
   Own(members_[position / NodeChunk::kMax]);
   ScoredNode*& place = NodeAt(position);
   ScoredNode* const old = place;
-  ScoredNode* const node = ScoredNode::New({member, score});
+  ScoredNode* const node = ScoredNode::New({member, score}, hash_seed_);
   EraseInOrder(old->item());
   place = node;
   node->Ref();
@@ -333,11 +331,11 @@ void ZsetTree::Remove(std::string_view member) {
   const size_t last = size_ - 1;
   ScoredNode* const gone = NodeAt(position);
   EraseInOrder(gone->item());
-  index_.Erase(HashOf(member), position);
+  index_.Erase(gone->Hash(hash_seed_), position);
   node_bytes_ -= gone->memory_bytes();
   if (position != last) {  // Move the last member into the gap.
     ScoredNode* const moved = NodeAt(last);
-    index_.Move(HashOf(moved->item().member), static_cast<uint32_t>(last), position);
+    index_.Move(moved->Hash(hash_seed_), static_cast<uint32_t>(last), position);
     Own(members_[position / NodeChunk::kMax]);
     moved->Ref();
     std::exchange(NodeAt(position), moved)->Unref();
@@ -404,7 +402,7 @@ ZsetTree* ZsetTree::Load(int home, uint64_t hash_seed, ValueSource& in) {
     if (!in.Get(sizeof(score), &bytes)) return nullptr;
     std::memcpy(&score, bytes.data(), sizeof(score));
     if (std::isnan(score) || set->Find(member) != nullptr) return nullptr;
-    set->Append(ScoredNode::New({member, score}));
+    set->Append(ScoredNode::New({member, score}, hash_seed));
   }
   set->BuildOrder();
   return set.release();

@@ -33,11 +33,14 @@ inline bool operator<(const ScoredMember& a, const ScoredMember& b) {
 // A member and its score. The member's bytes follow this header in the same allocation.
 class ScoredNode {
  public:
-  static ScoredNode* New(const ScoredMember& item);
+  static ScoredNode* New(const ScoredMember& item, uint64_t hash_seed);
   void Ref() { refs_.fetch_add(1, std::memory_order_relaxed); }
   void Unref();
   ScoredMember item() const { return {{bytes(), size_}, score_}; }
   size_t memory_bytes() const;
+  uint32_t Hash(uint64_t seed) const {
+    return StoredHash::Read(item().member, seed, bytes() + size_);
+  }
 
  private:
   ScoredNode(uint32_t size, double score) : size_(size), score_(score) {}
@@ -136,7 +139,6 @@ class ZsetTree final : public Body {
   ScoredNode*& NodeAt(size_t position) const {
     return members_[position / NodeChunk::kMax]->nodes()[position % NodeChunk::kMax];
   }
-  uint32_t HashOf(std::string_view member) const;
   uint32_t PositionOf(std::string_view member) const;
   void Append(ScoredNode* node);
   NodeOrder::Place ChunkFor(const ScoredMember& item) const;
