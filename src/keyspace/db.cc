@@ -281,8 +281,8 @@ void Db::NoteContents(const Db& contents, uint64_t* floor) {
     return;
   }
   contents.ForEach([&](const Object& object) {
-    const uint64_t hash = Hash64(object.key(), impl.options.hash_seed);
-    impl.stripe(StripeOf(KeySlot(object.key())))
+    const uint64_t hash = object.KeyHash(impl.options.hash_seed);
+    impl.stripe(StripeOf(object.Slot()))
         .cells.Note(ModifiedCells::CellOf(hash, index_), access_.log_index);
   });
 }
@@ -389,7 +389,7 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     }
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
-      const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
+      const auto position = [&] { return MakeCursor(slot, object.KeyHash(keyspace_.hash_seed())); };
       // Never stop between keys that have the same cursor position. The next call could not resume
       // in the middle of them, so this call must visit them all.
       if (full() && position() != last) {

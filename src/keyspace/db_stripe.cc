@@ -58,7 +58,7 @@ void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
   UpdateMarks(*leaf);
   while (slot_table.NeedsSplit(hash)) {
     const uint64_t bit = uint64_t{1} << (63 - slot_table.LeafFor(hash)->depth());
-    slot_table.Split(hash, [this](const Object& o) { return Hash(o.key()); });
+    slot_table.Split(hash, [this](const Object& o) { return o.KeyHash(shared_.hash_seed); });
     grown += bytes_of(slot_table.LeafFor(hash ^ bit));
   }
   leaf = slot_table.Insert(hash, object);
@@ -163,7 +163,7 @@ bool DbStripe::VisitInOrder(const Leaf& leaf, uint64_t from,
   Entry* entries = large.empty() ? usual.data() : large.data();
   size_t n = 0;
   for (size_t i = 0; i < leaf.count(); ++i) {
-    const uint64_t hash = Hash(leaf.at(i)->key());
+    const uint64_t hash = leaf.at(i)->KeyHash(shared_.hash_seed);
     if (hash >= from) entries[n++] = {hash, leaf.at(i)};
   }
   std::sort(entries, entries + n, [](const Entry& a, const Entry& b) {

@@ -113,19 +113,27 @@ void Edit::Swap(Object* fresh) {
   object_ = fresh;
 }
 
+inline bool Edit::PutInPlace(const Object::Shape& shape, std::string_view bytes) {
+  const int64_t old_expiry = object_->expire_at_ms();
+  Body* const old_body = object_->body();
+  if (object_->has_expiring_fields() || !object_->ReuseAs(shape, bytes.size())) return false;
+  if (!bytes.empty()) std::memmove(object_->mutable_value(), bytes.data(), bytes.size());
+  if (old_expiry != shape.expire_at_ms) {
+    Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
+    stripe_->ExpiryChanged(leaf, slot_, old_expiry, shape.expire_at_ms);
+  }
+  if (old_body != nullptr) {
+    AddBytes(-Signed(old_body->memory_bytes()));
+    impl_.FreeBody(old_body);
+  }
+  return true;
+}
+
 void Edit::Put(Object::Shape shape, std::string_view value) {
   shape.has_body = false;
   if (object_ != nullptr) {
     Touch();
-    const int64_t old_expiry = object_->expire_at_ms();
-    if (object_->body() == nullptr && object_->ReuseAs(shape, value.size())) {
-      if (!value.empty()) std::memmove(object_->mutable_value(), value.data(), value.size());
-      if (old_expiry != shape.expire_at_ms) {
-        Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
-        stripe_->ExpiryChanged(leaf, slot_, old_expiry, shape.expire_at_ms);
-      }
-      return;
-    }
+    if (PutInPlace(shape, value)) return;
   }
   Object* fresh = Object::New(shape, key_, value.size());
   value.copy(fresh->mutable_value(), value.size());
@@ -152,13 +160,19 @@ void Edit::PutBlock(Type type, uint8_t encoding, std::string_view block) {
 void Edit::PutBody(Object::Shape shape, Body* body) {
   body->set_home(home());  // The body may come from another key.
   shape.has_body = true;
+  shape.has_expiring_fields = body->field_expiries() != nullptr;
+  if (object_ != nullptr) {
+    Touch();
+    const std::string_view pointer(reinterpret_cast<const char*>(&body), sizeof(body));
+    if (!shape.has_expiring_fields && PutInPlace(shape, pointer))
+      return AddBytes(Signed(body->memory_bytes()));
+  }
   Object* fresh = Object::New(shape, key_, sizeof(body));
   fresh->set_body(body);
   if (object_ == nullptr) {
     Add(fresh);
     return;
   }
-  Touch();
   Object* old = object_;
   Swap(fresh);
   impl_.FreeObject(old);

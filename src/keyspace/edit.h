@@ -77,6 +77,9 @@ class Edit {
   void RaiseChange();
   Object* TakeOut();
   void Add(Object* fresh);
+  // Replaces the value without copying the key, and frees the old body. Returns false, and changes
+  // nothing, if the object cannot be reused. With a body, `bytes` is the pointer to it.
+  bool PutInPlace(const Object::Shape& shape, std::string_view bytes);
   void Swap(Object* fresh);  // Replaces object_, which the caller must free.
 
   Keyspace::Impl& impl_;

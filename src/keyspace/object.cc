@@ -1,9 +1,13 @@
 #include "keyspace/object.h"
 
 #include <algorithm>
+#include <atomic>
 #include <new>
 
 #include "base/check.h"
+#include "base/function_ref.h"
+#include "base/hash.h"
+#include "base/thresholds.h"
 #include "keyspace/body.h"
 #include "keyspace/memory.h"
 #include "keyspace/types/field_expiries.h"
@@ -13,6 +17,32 @@ namespace kiwi::keyspace {
 namespace {
 
 constexpr size_t kShortKeyMax = 0xffff;
+// A key above this size is huge: copying or hashing it costs far more than the price of an element.
+constexpr size_t kUsualKeyMax = 8 << 10;
+
+// The hash and the slot of a huge key, each plus 1, or 0 until it is first needed. Readers fill it
+// in while they share the stripe lock.
+struct KeyMemo {
+  std::atomic<uint64_t> hash{0};
+  std::atomic<uint64_t> slot{0};
+};
+
+KeyMemo& MemoBefore(char* end) { return *reinterpret_cast<KeyMemo*>(end - sizeof(KeyMemo)); }
+
+uint64_t Remembered(std::atomic<uint64_t>& word, FunctionRef<uint64_t()> compute) {
+  if (const uint64_t known = word.load(std::memory_order_relaxed); known != 0) return known - 1;
+  const uint64_t value = compute();
+  word.store(value + 1, std::memory_order_relaxed);
+  return value;
+}
+
+// Returns the bytes that follow the key. A huge key has room for any inline value. Otherwise a
+// command could make the value grow and shrink with each argument, and copy the key every time.
+size_t BytesAfterKey(size_t key_size, size_t value_size) {
+  if (key_size <= kUsualKeyMax) [[likely]]
+    return value_size;
+  return std::max(value_size, kInlineValueMax) + sizeof(KeyMemo);
+}
 
 }  // namespace
 
@@ -29,7 +59,8 @@ uint8_t Object::FlagsFor(const Shape& shape, size_t key_size) {
 }
 
 size_t Object::SizeFor(const Shape& shape, size_t key_size, size_t value_size) {
-  return sizeof(Object) + KeyOffsetFor(FlagsFor(shape, key_size)) + key_size + value_size;
+  return sizeof(Object) + KeyOffsetFor(FlagsFor(shape, key_size)) + key_size +
+         BytesAfterKey(key_size, value_size);
 }
 
 Object::Object(const Shape& shape, size_t key_size, size_t value_size)
@@ -50,6 +81,7 @@ Object* Object::New(const Shape& shape, std::string_view key, size_t value_size)
   void* memory = Allocate(SizeFor(shape, key.size(), value_size));
   auto* object = new (memory) Object(shape, key.size(), value_size);
   std::memcpy(object->data() + object->KeyOffset(), key.data(), key.size());
+  if (key.size() > kUsualKeyMax) new (object->End() - sizeof(KeyMemo)) KeyMemo;
   return object;
 }
 
@@ -90,7 +122,22 @@ int64_t Object::DueOfHashMs() const {
 }
 
 size_t Object::node_bytes() const {
-  return AllocationSize(sizeof(Object) + ValueOffset() + value_size_);
+  return AllocationSize(sizeof(Object) + ValueOffset() + BytesAfterKey(key_size(), value_size_));
+}
+
+char* Object::End() const {
+  return reinterpret_cast<char*>(const_cast<Object*>(this)) + node_bytes();
+}
+
+uint64_t Object::KeyHash(uint64_t seed) const {
+  const auto compute = [&] { return Hash64(key(), seed); };
+  return key_size() <= kUsualKeyMax ? compute() : Remembered(MemoBefore(End()).hash, compute);
+}
+
+uint16_t Object::Slot() const {
+  const auto compute = [&]() -> uint64_t { return KeySlot(key()); };
+  return static_cast<uint16_t>(
+      key_size() <= kUsualKeyMax ? compute() : Remembered(MemoBefore(End()).slot, compute));
 }
 
 size_t Object::memory_bytes() const {

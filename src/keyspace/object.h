@@ -107,6 +107,10 @@ class Object {
     return has_expiring_fields() ? ExpiriesOfBody() : nullptr;
   }
   size_t node_bytes() const;  // the object's own allocation, without its body
+  // Return Hash64(key(), seed) and KeySlot(key()). A huge key remembers both, because commands that
+  // do not name it may ask for them any number of times. `seed` must be that of the keyspace.
+  uint64_t KeyHash(uint64_t seed) const;
+  uint16_t Slot() const;
   void NoteAccess(Access access) const {
     if (access_.load(std::memory_order_relaxed) != access.bits()) {
       access_.store(access.bits(), std::memory_order_relaxed);
@@ -127,6 +131,8 @@ class Object {
   }
 
   const FieldExpiries* ExpiriesOfBody() const;
+  // Returns the end of the allocation, where a huge key keeps its KeyMemo.
+  char* End() const;
   int64_t EndOfHashMs() const;
   int64_t DueOfHashMs() const;
 
