@@ -6,6 +6,7 @@
 #include "base/fields.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -15,6 +16,23 @@ constexpr size_t kProgramOverhead = 256;
 uint64_t NextProgramId() {
   static std::atomic<uint64_t> next{1};
   return next.fetch_add(1, std::memory_order_relaxed);
+}
+
+size_t BytesOfText(std::string_view text) { return AllocationSize(text.size() + 1); }
+
+size_t BytesOfProgram(const StoredProgram& program) {
+  return BytesOfText(program.text) + kProgramOverhead;
+}
+
+// A short text can register many functions with long names and descriptions. Each name is stored a
+// second time, as the key of the index.
+size_t BytesOfLibrary(const StoredLibrary& library) {
+  size_t bytes = BytesOfProgram(library) + 2 * BytesOfText(library.name);
+  for (const StoredFunction& function : library.functions) {
+    bytes += 2 * BytesOfText(function.name) + kProgramOverhead;
+    if (function.description) bytes += BytesOfText(*function.description);
+  }
+  return bytes;
 }
 
 struct ScriptImage {
@@ -61,14 +79,14 @@ ScriptStore::Entry& ScriptStore::Insert(const ScriptRef& script) {
   if (entry.script != nullptr) return entry;
   entry.script = script;
   by_text_[Checksum64(script->text)] = &entry;
-  bytes_ += script->text.size() + kProgramOverhead;
+  bytes_ += BytesOfProgram(*script);
   return entry;
 }
 
 void ScriptStore::Erase(const Entry& entry) {
   const auto known = by_text_.find(Checksum64(entry.script->text));
   if (known != by_text_.end() && known->second == &entry) by_text_.erase(known);
-  bytes_ -= entry.script->text.size() + kProgramOverhead;
+  bytes_ -= BytesOfProgram(*entry.script);
 }
 
 void ScriptStore::ForgetRemembered() {
@@ -95,7 +113,7 @@ void ScriptStore::Remember(const ScriptRef& script) {
   if (remembered_ >= kRememberedMax || remembered_bytes_ > kRememberedBytesMax) ForgetRemembered();
   Insert(script);
   ++remembered_;
-  remembered_bytes_ += script->text.size() + kProgramOverhead;
+  remembered_bytes_ += BytesOfProgram(*script);
 }
 
 size_t ScriptStore::script_count() const {
@@ -156,7 +174,7 @@ void ScriptStore::SetLibraries(std::vector<LibraryRef> libraries) {
 }
 
 void ScriptStore::ReplaceLibraries(std::vector<LibraryRef> libraries) {
-  for (const auto& [name, library] : libraries_) bytes_ -= library->text.size() + kProgramOverhead;
+  for (const auto& [name, library] : libraries_) bytes_ -= BytesOfLibrary(*library);
   libraries_.clear();
   functions_.clear();
   for (LibraryRef& library : libraries) InsertLibrary(std::move(library));
@@ -180,7 +198,7 @@ bool ScriptStore::RemoveLibrary(std::string_view name) {
 
 void ScriptStore::InsertLibrary(LibraryRef library) {
   EraseLibrary(library->name);
-  bytes_ += library->text.size() + kProgramOverhead;
+  bytes_ += BytesOfLibrary(*library);
   for (const StoredFunction& function : library->functions) {
     functions_[AsciiLower(function.name)] = {.library = library, .function = &function};
   }
@@ -192,7 +210,7 @@ bool ScriptStore::EraseLibrary(std::string_view name) {
   const auto found = libraries_.find(name);
   if (found == libraries_.end()) return false;
   const StoredLibrary& library = *found->second;
-  bytes_ -= library.text.size() + kProgramOverhead;
+  bytes_ -= BytesOfLibrary(library);
   for (const StoredFunction& function : library.functions)
     functions_.erase(AsciiLower(function.name));
   libraries_.erase(found);
