@@ -55,10 +55,13 @@ class PatternMeter {
   }
   bool exceeded() const { return budget_.overdrawn(); }
   int64_t work() const { return work_; }
+  // All patterns build their keys here, since each of thousands may meet the same huge element.
+  std::string& key_buffer() { return key_buffer_; }
 
  private:
   Budget budget_;
   int64_t work_ = 0;
+  std::string key_buffer_;
 };
 
 // --- patterns ---
@@ -88,16 +91,17 @@ class Pattern {
   }
 
   // Returns the string or hash that the pattern names for the element, or null.
-  const Object* Find(const Db& db, std::string_view element, PatternMeter& meter) {
+  const Object* Find(const Db& db, std::string_view element, PatternMeter& meter) const {
     meter.Add({.work = kElementWork + 4 * CopyWork(text_.size() + field_.size() + element.size())});
     if (!names_keys() || meter.exceeded()) return nullptr;
-    key_.assign(text_.substr(0, star_)).append(element).append(text_.substr(star_ + 1));
-    const Object* const object = db.Find(key_);
+    std::string& key = meter.key_buffer();
+    key.assign(text_.substr(0, star_)).append(element).append(text_.substr(star_ + 1));
+    const Object* const object = db.Find(key);
     const Type type = field_.empty() ? Type::kString : Type::kHash;
     return object != nullptr && object->type() == type ? object : nullptr;
   }
   std::optional<std::string_view> Value(const Db& db, std::string_view element,
-                                        StringScratch& scratch, PatternMeter& meter) {
+                                        StringScratch& scratch, PatternMeter& meter) const {
     const Object* const object = Find(db, element, meter);
     if (is_element()) return element;
     if (object == nullptr) return std::nullopt;
@@ -109,7 +113,6 @@ class Pattern {
   std::string_view text_;
   size_t star_;
   std::string_view field_;
-  std::string key_;
 };
 
 // --- arguments ---
@@ -297,14 +300,14 @@ void ReplyElements(ReplyWriter& reply, std::span<const Item> items) {
   for (const Item& item : items) reply.Bulk(item.element);
 }
 
-void ReplyValues(Context& ctx, std::span<const Item> items, std::vector<Pattern> gets,
+void ReplyValues(Context& ctx, std::span<const Item> items, std::span<const Pattern> gets,
                  PatternMeter& meter) {
   ReplyBound bound(ctx);
   if (!bound.Admits(items.size() * gets.size())) return;
   CopyBudget budget(ctx);
   ctx.reply.Array(items.size() * gets.size());
   for (const Item& item : items) {
-    for (Pattern& get : gets) {
+    for (const Pattern& get : gets) {
       const Object* const object = get.Find(ctx.db, item.element, meter);
       if (meter.exceeded()) {
         bound.TakeBack();
@@ -324,9 +327,9 @@ void ReplyValues(Context& ctx, std::span<const Item> items, std::vector<Pattern>
 }
 
 // Visits the values that GET finds for an element. Returns false if they exceed the budget.
-bool VisitValues(const Db& db, std::string_view element, std::span<Pattern> gets,
+bool VisitValues(const Db& db, std::string_view element, std::span<const Pattern> gets,
                  PatternMeter& meter, FunctionRef<void(std::string_view)> visit) {
-  for (Pattern& get : gets) {
+  for (const Pattern& get : gets) {
     StringScratch scratch;
     const std::string_view value = get.Value(db, element, scratch, meter).value_or("");
     meter.Add({.work = CopyWork(value.size()), .growth = ElementGrowth(value.size())});
@@ -338,7 +341,7 @@ bool VisitValues(const Db& db, std::string_view element, std::span<Pattern> gets
 
 // Stores the sorted results as a list at `key`, replacing any old value.
 void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items,
-                 std::vector<Pattern> gets, PatternMeter& meter) {
+                 std::span<const Pattern> gets, PatternMeter& meter) {
   std::vector<std::string> values;
   int64_t bytes = 0;
   const auto add = [&](std::string_view value) {
@@ -374,7 +377,7 @@ void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
 
 // Returns false if the values that GET finds exceed the budget, and ONCE would hold them all
 // because it defers nothing. A script has a limit of its own for replies.
-bool AffordsValues(const Context& ctx, std::span<const Item> items, std::vector<Pattern> gets,
+bool AffordsValues(const Context& ctx, std::span<const Item> items, std::span<const Pattern> gets,
                    PatternMeter meter) {
   const bool held = ctx.session == nullptr && ctx.deferred == nullptr && ctx.script == nullptr;
   if (!held || ctx.db.access().feature_level < keyspace::kCheckedBoundsLevel) return true;
@@ -438,7 +441,7 @@ bool FindSortRoKeys(Args args, std::vector<int>* positions) {
 
 uint64_t GrowthOfSort(Args args, const Db* db) {
   if (db == nullptr) return kUnknownGrowth;
-  SortArgs sort = ParseSortArgs(args, /*may_store=*/true);
+  const SortArgs sort = ParseSortArgs(args, /*may_store=*/true);
   uint64_t bytes = GrowthOfArgs(args.first(2));
   const Object* const object = db->FindNoTouch(args[1]);
   if (object == nullptr || !HasElements(*object)) return bytes;
