@@ -8,36 +8,45 @@ from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.documents import pattern
 from testing.mixed_load import MixedLoad
-from testing.resp import RespError
+from testing.resp import RespError, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import Server
-from testing.upgrades import next_build, restart_with
+from testing.shards import Shards, await_migration, migrate_command
+from testing.upgrades import feature_level, next_build, restart_with, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
 HOLD = "raft.feature-level-max"
 
 
-def steps_of(section):
-    return [step for step in Page(GUIDE.read_text()).steps if step[0] == section]
+def steps_of(section, level=1):
+    """Returns the guide's steps for an upgrade from `level`. The guide itself starts from level 1."""
+    text = re.sub(r"(feature-level-max = |raft_feature_level\w*:)1\b", rf"\g<1>{level}", GUIDE.read_text())
+    return [step for step in Page(text).steps if step[0] == section]
+
+
+def too_new(level):
+    return f"at feature level {level + 1}, but the node supports only {level}"
 
 
 def assert_refuses_to_start(server):
     """A build that is too old for the data exits with the reason. So does a newer one that is held at the old level."""
+    old_level = supported_level(server) - 1
     server.stop()
-    for binary, limit in ((paths.kiwi_server(), 0), (next_build(), 1)):
+    for binary, limit in ((paths.kiwi_server(), 0), (next_build(), old_level)):
         server.binary, server.args[HOLD] = binary, limit
-        assert "at feature level 2, but the node supports only 1" in server.refused_start()
+        assert too_new(old_level) in server.refused_start()
     del server.args[HOLD]
     server.start()
 
 
 def assert_not_yet(server):
+    refusal = f"needs feature level {feature_level(server) + 1}"
     reply = server.command("NEXTSET", "k", "v")
-    assert isinstance(reply, RespError) and "needs feature level 2" in reply, reply
+    assert isinstance(reply, RespError) and refusal in reply, reply
     with server.client() as client:
         assert client.command("MULTI") == "OK"
-        assert "needs feature level 2" in client.command("NEXTSET", "k", "v")
+        assert refusal in client.command("NEXTSET", "k", "v")
         assert "EXECABORT" in client.command("EXEC")
 
 
@@ -70,13 +79,14 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
     servers = list(machines.servers.values())
     for server in servers:
         server.wait_ready()
+    level = supported_level(servers[0])
     builds = {"Prepare": paths.kiwi_server(), "Rolling upgrade": next_build(), "Roll back": paths.kiwi_server()}
     with MixedLoad(servers, seed) as load:
         for section in ("Prepare", "Rolling upgrade", "Roll back", "Rolling upgrade", "Finalize the upgrade"):
             for server in servers:
                 server.binary = builds.get(section, server.binary)
             for machine in [1] if section == "Prepare" else machines.servers:
-                for _, _, command, shown in steps_of(section):
+                for _, _, command, shown in steps_of(section, level):
                     follow(machines, section, machine, command, shown)
                 load.await_progress()
             if section == "Rolling upgrade":
@@ -117,7 +127,7 @@ def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
 
 def test_a_lone_server_is_upgraded_at_once_unless_its_level_is_held(node):
     assert node.command("SET", "a", "b") == "OK"
-    node.args[HOLD] = 1
+    node.args[HOLD] = supported_level(node)
     restart_with(node, next_build())
     assert_not_yet(node)
     restart_with(node, paths.kiwi_server())
@@ -130,8 +140,24 @@ def test_a_lone_server_is_upgraded_at_once_unless_its_level_is_held(node):
 
 
 def test_an_older_build_refuses_a_backup_of_a_higher_level(node, tmp_path):
+    level = supported_level(node)
     restart_with(node, next_build())
     assert node.command("NEXTSET", "k", "v") == "OK"
     succeeded(ctl("backup", tmp_path / "backup", node=node))
     older = Server({"restore-from": tmp_path / "backup"})
-    assert "at feature level 2, but the node supports only 1" in older.refused_start()
+    assert too_new(level) in older.refused_start()
+
+
+def test_new_nodes_start_at_the_level_of_their_build(node, cluster):
+    for server in (node, *cluster.servers):
+        assert feature_level(server) == supported_level(server) > 1
+
+
+def test_slots_move_only_to_a_shard_of_at_least_the_same_level():
+    with Shards(shards=1, args={HOLD: 1}) as shards:
+        shards.add_shard(shards.new_cluster(args={HOLD: 0}))
+        old, new = shards.leader(0), shards.leader(1)
+        wait_until("the new shard is ahead", lambda: feature_level(new) > 1)
+        shards.migrate(0, 1, 0, 9)
+        ok(shards.admin(*migrate_command(old, 0, 9), index=1))
+        assert "the target is at feature level 1" in await_migration(new, "failed")["message"]

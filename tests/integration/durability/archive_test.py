@@ -19,7 +19,7 @@ from testing.ports import free_port
 from testing.resp import encode, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, PROCESS_SECONDS, Server
-from testing.upgrades import next_build
+from testing.upgrades import next_build, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
@@ -270,7 +270,9 @@ def test_the_archiver_continues_after_a_recovery_and_keeps_the_histories_apart(n
 
 
 def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
-    held = {"raft.feature-level-max": 1}
+    with Server() as current:
+        level = supported_level(current)
+    held, too_new = {"raft.feature-level-max": level}, f"at feature level {level + 1}"
     with Server(held, binary=next_build()) as node:
         catch_up(node, archive)
         node.stop()
@@ -279,9 +281,9 @@ def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
         catch_up(node, archive)
     newest = max(archive.glob("backup-*"))
     for source in (newest, archive):
-        assert "at feature level 2" in refusal(source)
+        assert too_new in refusal(source)
     newest.unlink()  # The restore now meets the level in an entry.
-    assert "at feature level 2" in Server(held | {"restore-from": archive}, binary=next_build()).refused_start()
+    assert too_new in Server(held | {"restore-from": archive}, binary=next_build()).refused_start()
     with Server({"restore-from": archive}, binary=next_build()) as server:
         assert server.command("GET", "key") == b"1"
 

@@ -130,8 +130,12 @@ Result<std::string> StepServer::MakeReply(const Status& status) const {
 }
 
 Status StepServer::CheckOffer(const StepRequest& request) const {
-  if (local_.node->feature_level() < request.feature_level)
-    return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
+  if (const uint64_t level = local_.node->feature_level(); level < request.feature_level) {
+    return {StatusCode::kInvalidArgument,
+            "the target is at feature level " + std::to_string(level) + " and the source at " +
+                std::to_string(request.feature_level) +
+                "; upgrade the target's nodes, and remove their raft.feature-level-max"};
+  }
   if (request.step.kind == StepKind::kBegin)
     KIWI_RETURN_IF_ERROR(CheckFreeSpace(request.growth_bytes));
   if (local_.store->users_version() < std::max<uint64_t>(request.shared_version, 1))
