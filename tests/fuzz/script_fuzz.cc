@@ -169,6 +169,7 @@ constexpr Rule kRules[] = {
     {'S',
      "@V = @C|@V = @C|@V, @V = @C|@V = @E|@V[@E] = @E|@V.@K = @E|for i = 1, @I do @V[i] = @E end|"
      "for k, v in @C do @V = k end|for i = 1, @I do @V = {@V, @K = @V} end|setmetatable(@V, @T)|"
+     "for i = 1, @I do @V[2^52 + i * 4294967295] = @E end|"
      "@V = setmetatable(@T, @T)|@V = @V.@K|@V = (@X):rep(@I)|@V = @X .. (@X):rep(@I) .. @X"},
     {'C', "@N(@A)|@N(@A)|@N(@A)|@N(@A)|@V(@A)|redis.call(@X, @A)"},
     {'A', "|@E|@E|@E, @E|@E, @E|@E, @E, @E|@E, @E, @E, @E|unpack(@V)"},

@@ -17,6 +17,8 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
+#include <memory>
+#include <string>
 #include <string_view>
 #include <utility>
 
@@ -66,10 +68,18 @@ class Budget {
   [[nodiscard]] bool Take(const Cost& cost);
   // Raises negative balances to 0, and then adds `allowance`.
   void Grant(const Cost& allowance);
+  // Notes the text of a script or library that is called. Returns true if the previous call had an
+  // equal text.
+  bool NoteProgram(std::shared_ptr<const std::string> text) {
+    const bool repeated = program_ != nullptr && (program_ == text || *program_ == *text);
+    program_ = std::move(text);
+    return repeated;
+  }
 
  private:
   int64_t work_left_;
   int64_t growth_left_;
+  std::shared_ptr<const std::string> program_;
 };
 
 // --- for handlers ---

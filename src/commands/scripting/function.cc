@@ -45,14 +45,15 @@ Cost CostOfIndex(const StoredLibrary& library) {
 
 // Runs the text of a library, which registers its functions. Returns null and sets *error on a
 // failure. Sets *cost in either case.
-LibraryRef MakeLibrary(std::string_view text, std::string_view name, Cost* cost,
-                       std::string* error) {
+LibraryRef MakeLibrary(std::string_view text, std::string_view name, uint64_t feature_level,
+                       Cost* cost, std::string* error) {
   constexpr int64_t kInterpreterWork = 5000;
   auto library = std::make_shared<StoredLibrary>(text, name);
   std::vector<lua::Function> functions;
   const lua::InterpreterLease interpreter(lua::InterpreterLease::For::kApply);
-  *error = interpreter->Load({.id = library->id, .text = library->text, .library = true},
-                             &functions, &cost->work);
+  *error = interpreter->Load(
+      {.id = library->id, .text = library->text, .library = true, .feature_level = feature_level},
+      &functions, &cost->work);
   cost->work += kInterpreterWork;
   if (!error->empty()) return nullptr;
   for (lua::Function& function : functions) {
@@ -156,7 +157,7 @@ void FunctionLoad(Context& ctx) {
   }
   std::string error;
   Cost cost;
-  LibraryRef library = MakeLibrary(text, name, &cost, &error);
+  LibraryRef library = MakeLibrary(text, name, ctx.db.access().feature_level, &cost, &error);
   Spend(ctx.budget, cost);
   if (library == nullptr) return ctx.reply.Error(error);
   for (const StoredFunction& function : library->functions) {
@@ -230,7 +231,7 @@ bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>*
     *error = lua::ParseLibraryHead(text, &name);
     if (!error->empty()) return false;
     Cost cost;
-    LibraryRef library = MakeLibrary(text, name, &cost, error);
+    LibraryRef library = MakeLibrary(text, name, ctx.db.access().feature_level, &cost, error);
     if (!take(cost) || library == nullptr) return false;
     libraries->push_back(std::move(library));
   }
@@ -399,13 +400,15 @@ constexpr CommandSpec kFunctionCommands[] = {
 
 Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
                                                  const std::vector<std::string>& texts) {
+  // The libraries were accepted when they were loaded, so higher prices must not reject them now.
+  constexpr uint64_t kCheapestLevel = 1;
   LibrarySet libraries;
   for (const std::string& text : texts) {
     std::string name;
     std::string error = lua::ParseLibraryHead(text, &name);
     LibraryRef library = present.FindLibrary(name);
     if (Cost cost; error.empty() && (library == nullptr || library->text != text))
-      library = MakeLibrary(text, name, &cost, &error);
+      library = MakeLibrary(text, name, kCheapestLevel, &cost, &error);
     if (!error.empty() || !libraries.Add(std::move(library), &error))
       return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
   }

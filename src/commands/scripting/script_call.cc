@@ -237,18 +237,23 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
   const size_t begin = ctx.reply.buffer().size();
   const GrowthMeter meter(ctx, &target.program->habits);
-  const lua::CallResult result = interpreter->Call({.id = target.program->id,
-                                                    .text = target.program->text,
-                                                    .library = target.script == nullptr,
-                                                    .hash_seed = ctx.keyspace.hash_seed()},
+  const lua::Program program{.id = target.program->id,
+                             .text = target.program->text,
+                             .library = target.script == nullptr,
+                             .hash_seed = ctx.keyspace.hash_seed(),
+                             .feature_level = ctx.db.access().feature_level};
+  const bool repeats =
+      ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
+  const lua::CallResult result = interpreter->Call(program,
                                                    {.name = target.name,
                                                     .keys = ctx.args.subspan(3, key_count),
                                                     .args = ctx.args.subspan(3 + key_count),
                                                     .seed = ctx.seed,
-                                                    .budget = work},
+                                                    .budget = work,
+                                                    .repeats_program = repeats},
                                                    host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
-  budget.set_work_left(limit - result.work - CopyWork(target.program->text.size()));
+  budget.set_work_left(limit - result.work - result.setup_work - CopyWork(program.text.size()));
   if (result.compiled && !target.replicated && target.script != nullptr) {
     ctx.keyspace.scripts().Remember(target.script);
   }

@@ -28,6 +28,19 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
+bool HasSurcharges(const Program& program) {
+  return program.feature_level >= keyspace::kCheckedBoundsLevel;
+}
+
+// Returns CallResult::setup_work. Nodes differ in the images that they have cached, so a call pays
+// a share of the load unless it repeats the previous program. A transaction that defeats the cache
+// takes kCallsPerLoad times as long as its charge at worst.
+int64_t SetupWork(const ScriptCall& call, int64_t load_work, size_t image_bytes) {
+  constexpr int64_t kCallsPerLoad = 8;
+  return (call.repeats_program ? 0 : load_work / kCallsPerLoad) +
+         static_cast<int64_t>(image_bytes / 64);
+}
+
 // Thrown by RaiseStop to end a script. Lua's protected calls catch this exception like any Lua
 // error, so code that makes a protected call must rethrow it with PassStop.
 struct StopException {};
@@ -41,7 +54,7 @@ std::string_view WithoutHead(std::string_view text) {
 
 void OnHook(lua_State* L, lua_Debug*) {
   HeapState& heap = HeapOf(L);
-  heap.budget -= kHookInstructions;
+  heap.budget -= kHookInstructions * heap.instruction_work;
   Run& run = RunOf(L);
   if (run.host != nullptr && ++run.hooks % kHooksBetweenPolls == 0 && heap.stop == Stop::kNone) {
     heap.stop = run.host->Poll();
@@ -220,16 +233,17 @@ Interpreter::Interpreter() {
 
 Interpreter::~Interpreter() = default;
 
-std::string Interpreter::Compile(const Program& program, std::vector<Function>* functions,
-                                 int64_t* work) {
+std::string Interpreter::Compile(const Program& program, int64_t budget,
+                                 std::vector<Function>* functions, int64_t* work) {
   *work = CompileWork(program.text);
   if (*work > kBudget) return "ERR The script is too large or too complex to compile";
   heap_.Restore(fresh_);
   HeapState& heap = heap_.state();
-  heap.budget = kLoadBudget;
+  heap.budget = budget;
   // Changing the hash seed is safe here: it affects only long strings, and the fresh image contains
   // none.
   heap.hash_seed = program.hash_seed;
+  heap.surcharges = HasSurcharges(program);
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
   std::string error;
@@ -267,7 +281,7 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
       SetKeysAndArgs(L, {}, {});  // preallocates KEYS and ARGV
     }
   });
-  *work += kLoadBudget - heap.budget;
+  *work += budget - heap.budget;
   if (heap.stop != Stop::kNone) return "ERR FUNCTION LOAD timeout";
   heap.run = nullptr;
   heap.budget = 0;
@@ -278,13 +292,18 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
 std::string Interpreter::Load(const Program& program, std::vector<Function>* functions,
                               int64_t* work) {
   if (L_ == nullptr) return "ERR no memory for an interpreter";
+  // A library that is loaded again for a call may have been accepted without surcharges, so it gets
+  // room for them. The limit affects neither the image nor the work of a load that succeeds.
+  constexpr int64_t kReloadBudget = 16 * kLoadBudget;
+  const bool has_room = program.library && functions == nullptr && HasSurcharges(program);
   std::vector<Function> registered;
   if (functions == nullptr) functions = &registered;
   int64_t uncounted = 0;
-  std::string error = Compile(program, functions, work != nullptr ? work : &uncounted);
+  if (work == nullptr) work = &uncounted;
+  std::string error = Compile(program, has_room ? kReloadBudget : kLoadBudget, functions, work);
   if (!error.empty()) return error;
   if (program.library && functions->empty()) return "ERR No functions registered";
-  images_.push_front({.key = KeyOf(program), .bytes = heap_.TakeImage()});
+  images_.push_front({.key = KeyOf(program), .bytes = heap_.TakeImage(), .load_work = *work});
   by_key_[KeyOf(program)] = images_.begin();
   cached_bytes_ += images_.front().bytes.size();
   while (images_.size() > kImagesMax || (cached_bytes_ > kImageBytesMax && images_.size() > 1)) {
@@ -295,26 +314,28 @@ std::string Interpreter::Load(const Program& program, std::vector<Function>* fun
   return {};
 }
 
-const std::string* Interpreter::Find(const Program& program, std::string* error) {
-  if (!images_.empty() && images_.front().key == KeyOf(program)) return &images_.front().bytes;
+const Interpreter::Image* Interpreter::Find(const Program& program, std::string* error,
+                                            int64_t* work) {
+  if (!images_.empty() && images_.front().key == KeyOf(program)) return &images_.front();
   const auto found = by_key_.find(KeyOf(program));
   if (found == by_key_.end()) {
-    *error = Load(program);
-    return error->empty() ? &images_.front().bytes : nullptr;
+    *error = Load(program, nullptr, work);
+    return error->empty() ? &images_.front() : nullptr;
   }
   images_.splice(images_.begin(), images_, found->second);
-  return &images_.front().bytes;
+  return &images_.front();
 }
 
 CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Host& host,
                              resp::ReplyWriter& reply) {
   std::string error;
-  const std::string* const image = Find(program, &error);
+  int64_t load_work = 0;
+  const Image* const image = Find(program, &error, &load_work);
   if (image == nullptr) {
     reply.Error(error);
-    return {.compiled = false};
+    return {.compiled = false, .setup_work = HasSurcharges(program) ? load_work : 0};
   }
-  heap_.Restore(*image);
+  heap_.Restore(image->bytes);
   HeapState& heap = heap_.state();
   heap.budget = call.budget;
   Run run{.host = &host, .random_state = Random(call.seed).Next()};
@@ -343,6 +364,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   const CallResult result{
       .stop = heap.budget < 0 && heap.stop == Stop::kNone ? Stop::kBudget : heap.stop,
       .work = call.budget - heap.budget,
+      .setup_work = heap.surcharges ? SetupWork(call, image->load_work, image->bytes.size()) : 0,
       .heap_bytes = heap_.peak_bytes()};
   heap.run = nullptr;
   if (result.stop != Stop::kNone) {

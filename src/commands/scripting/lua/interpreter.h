@@ -10,7 +10,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
-#include <utility>
+#include <tuple>
 #include <vector>
 
 #include "base/mutex.h"
@@ -18,6 +18,7 @@
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
+#include "keyspace/feature_level.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -33,6 +34,7 @@ struct Program {
   // The seed for hashing long strings, which determines their order in tables. Must be the same on
   // all nodes.
   uint64_t hash_seed = 0;
+  uint64_t feature_level = keyspace::kNewestFeatureLevel;  // decides the prices
 };
 
 struct ScriptCall {
@@ -41,13 +43,18 @@ struct ScriptCall {
   Args args;
   uint64_t seed = 0;   // for math.random
   int64_t budget = 0;  // in instructions of the virtual machine
+  // Whether the transaction's previous call ran this program. Must be the same on all nodes.
+  bool repeats_program = false;
 };
 
 struct CallResult {
   bool compiled = true;
   Stop stop = Stop::kNone;  // There is no reply if this is kAbandoned.
   int64_t work = 0;         // the part of the budget that was used
-  size_t heap_bytes = 0;    // peak use of the heap, at most Heap::kBytes
+  // The price of compiling the program and restoring its image. It is not part of `work`, and does
+  // not depend on whether the image was cached.
+  int64_t setup_work = 0;
+  size_t heap_bytes = 0;  // peak use of the heap, at most Heap::kBytes
 };
 
 // A Lua state with a cache of compiled programs. Not thread-safe; see InterpreterLease.
@@ -69,7 +76,8 @@ class Interpreter {
 
   // Compiles a program. If it is a library, also runs its body to register the functions. Returns
   // an error message, or an empty string on success. If `work` is not null, sets *work to the work
-  // done, which is the same on all nodes.
+  // done, which is the same on all nodes. `functions` may be null for a library only if it has been
+  // accepted before.
   std::string Load(const Program& program, std::vector<Function>* functions = nullptr,
                    int64_t* work = nullptr);
 
@@ -81,17 +89,23 @@ class Interpreter {
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
-  using ImageKey = std::pair<uint64_t, uint64_t>;
-  static ImageKey KeyOf(const Program& program) { return {program.id, program.hash_seed}; }
+  using ImageKey = std::tuple<uint64_t, uint64_t, uint64_t>;
+  static ImageKey KeyOf(const Program& program) {
+    return {program.id, program.hash_seed, program.feature_level};
+  }
   struct Image {
     ImageKey key;
     std::string bytes;
+    int64_t load_work = 0;
   };
   static constexpr size_t kImagesMax = 256;
   static constexpr size_t kImageBytesMax = 8 << 20;
 
-  const std::string* Find(const Program& program, std::string* error);
-  std::string Compile(const Program& program, std::vector<Function>* functions, int64_t* work);
+  // Returns the program's image, and loads the program if necessary. If that fails, returns null,
+  // and sets *error and *work as Load does.
+  const Image* Find(const Program& program, std::string* error, int64_t* work);
+  std::string Compile(const Program& program, int64_t budget, std::vector<Function>* functions,
+                      int64_t* work);
 
   Heap heap_;
   lua_State* L_ = nullptr;

@@ -187,23 +187,28 @@ class Reader {
 
   lua_State* const L_;
   std::string_view in_;
+  int depth_ = 0;
 };
 
 void Reader::Array(uint64_t size) {
+  SurchargeNesting(L_, ++depth_);
   lua_newtable(L_);
   for (uint64_t i = 1; i <= size; ++i) {
     Value();
     lua_rawseti(L_, -2, static_cast<int>(i));
   }
+  --depth_;
 }
 
 void Reader::Map(uint64_t size) {
+  SurchargeNesting(L_, ++depth_);
   lua_newtable(L_);
   for (uint64_t i = 0; i < size; ++i) {
     Value();
     Value();
     lua_settable(L_, -3);
   }
+  --depth_;
 }
 
 void Reader::Value() {

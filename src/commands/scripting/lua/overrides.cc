@@ -4,105 +4,46 @@
 // Some replacements make results equal on all nodes: the operator ^, number conversions, string
 // comparison and weak tables. One refuses bytecode, and one hashes long strings in full. The rest
 // protect the budget. Lua's count hook treats all instructions alike, although a single one may
-// compare huge strings or rehash a huge table, so these wrappers charge for that extra work.
-#include <climits>
+// compare huge strings or copy thousands of values, so these wrappers charge for that extra work.
+// Tables are replaced in table.cc.
+#include <algorithm>
+#include <cmath>
 #include <cstdarg>
 #include <cstdio>
+#include <cstdlib>
 #include <cstring>
 #include <new>
+#include <span>
 #include <utility>
 
 #include "base/hash.h"
+#include "commands/scripting/lua/internals.h"
 #include "commands/scripting/lua/runtime.h"
 
-static_assert(LUA_VERSION_NUM == 501, "this file knows the internals of Lua 5.1");
-
 namespace kiwi::lua {
-namespace {
 
-thread_local lua_State* t_running = nullptr;
+RunningState::RunningState(lua_State* L) : outer_(std::exchange(overrides::t_running, L)) {}
+RunningState::~RunningState() { overrides::t_running = outer_; }
 
-}  // namespace
-
-RunningState::RunningState(lua_State* L) : outer_(std::exchange(t_running, L)) {}
-RunningState::~RunningState() { t_running = outer_; }
+void Surcharge(lua_State* L, int64_t work) {
+  const HeapState* const heap = overrides::FindHeap(L);
+  if (heap != nullptr && heap->surcharges) overrides::Pay(L, work);
+}
 
 namespace overrides {
 
-// Mirrors of TValue, Node, Table and TString from Lua's lobject.h. They are repeated here because
-// Debian does not install that header.
-struct Value {
-  lua_Number number;
-  int type;
-};
-struct Node {
-  Value value;
-  Value key;
-  Node* next;
-};
-struct Table {
-  void* next;
-  uint8_t type, marks, flags;
-  uint8_t log2_node_count;
-  Table* metatable;
-  Value* array;
-  Node* nodes;
-  Node* last_free;
-  void* gray_list;
-  int array_size;
-};
-struct String {
-  String* next;
-  uint8_t type, marks, keyword;
-  uint32_t hash;
-  size_t size;
-
-  char* bytes() { return reinterpret_cast<char*>(this + 1); }
-};
-// Mirrors of the leading members of Lua's global_State and lua_State.
-struct Global {
-  String** buckets;
-  uint32_t string_count;
-  int bucket_count;
-  lua_Alloc allocate;
-  void* allocator;
-  uint8_t current_white;
-};
-struct State {
-  void* next;
-  uint8_t type, marks, status;
-  Value* top;
-  Value* base;
-  Global* global;
-  void* call_and_stack[6];
-  int stack_size, call_count;
-  uint16_t c_calls;  // depth of nested C calls, including the parser's recursion
-};
-// A mirror of the leading members of Lua's LexState.
-struct Lexer {
-  void* position_and_tokens[7];
-  lua_State* state;
-};
-
 // Lua's original functions.
-const Value* LuaGet(Table* table, const Value* key) asm("_Z8luaH_getP5TablePK10lua_TValue");
-int LuaNext(lua_State* L, Table* table,
-            Value* key) asm("__real__Z9luaH_nextP9lua_StateP5TableP10lua_TValue");
 const Value* LuaMetafield(Table* metatable, int event,
                           void* name) asm("__real__Z10luaT_gettmP5Table3TMSP7TString");
-const Value* LuaGetAt(Table* table, int index) asm("_Z11luaH_getnumP5Tablei");
-int LuaLength(Table* table) asm("__real__Z9luaH_getnP5Table");
-Value* LuaSet(lua_State* L, Table* table,
-              const Value* key) asm("__real__Z8luaH_setP9lua_StateP5TablePK10lua_TValue");
-Value* LuaSetAt(lua_State* L, Table* table,
-                int index) asm("__real__Z11luaH_setnumP9lua_StateP5Tablei");
 void* LuaCapture(lua_State* L,
                  Value* local) asm("__real__Z14luaF_findupvalP9lua_StateP10lua_TValue");
 void LuaReadToken(Lexer* lexer) asm("__real__Z9luaX_nextP8LexState");
-void* LuaParse(lua_State* L, void* input, void* buffer,
-               const char* name) asm("_Z11luaY_parserP9lua_StateP3ZioP7MbufferPKc");
-void* LuaAllocate(lua_State* L, void* block, size_t old_size,
-                  size_t size) asm("_Z13luaM_realloc_P9lua_StatePvmm");
+Prototype* LuaParse(lua_State* L, void* input, void* buffer,
+                    const char* name) asm("__real__Z11luaY_parserP9lua_StateP3ZioP7MbufferPKc");
+const char* LuaNameLocal(const Prototype* function, int local,
+                         int position) asm("__real__Z17luaF_getlocalnamePK5Protoii");
+int LuaFindCall(lua_State* L, int level, lua_Debug* call) asm("__real_lua_getstack");
+void LuaCollectStep(lua_State* L) asm("__real__Z9luaC_stepP9lua_State");
 void LuaResizeStrings(lua_State* L, int buckets) asm("_Z11luaS_resizeP9lua_Statei");
 [[noreturn]] void LuaThrow(lua_State* L, int status) asm("__real__Z10luaD_throwP9lua_Statei");
 int LuaResume(lua_State* L, int arguments) asm("__real_lua_resume");
@@ -121,19 +62,18 @@ lua_Integer ToInteger(lua_State* L, int index) asm("__wrap_lua_tointeger");
 int Sprintf(char* out, const char* format, ...) asm("__wrap_sprintf");
 int FortifiedSprintf(char* out, int flag, size_t size, const char* format,
                      ...) asm("__wrap___sprintf_chk");
-int Next(lua_State* L, Table* table,
-         Value* key) asm("__wrap__Z9luaH_nextP9lua_StateP5TableP10lua_TValue");
 const Value* Metafield(Table* metatable, int event,
                        void* name) asm("__wrap__Z10luaT_gettmP5Table3TMSP7TString");
 void* Intern(lua_State* L, const char* bytes,
              size_t size) asm("__wrap__Z12luaS_newlstrP9lua_StatePKcm");
-int Length(Table* table) asm("__wrap__Z9luaH_getnP5Table");
-Value* Set(lua_State* L, Table* table,
-           const Value* key) asm("__wrap__Z8luaH_setP9lua_StateP5TablePK10lua_TValue");
-Value* SetAt(lua_State* L, Table* table,
-             int index) asm("__wrap__Z11luaH_setnumP9lua_StateP5Tablei");
 void* Capture(lua_State* L, Value* local) asm("__wrap__Z14luaF_findupvalP9lua_StateP10lua_TValue");
 void ReadToken(Lexer* lexer) asm("__wrap__Z9luaX_nextP8LexState");
+Prototype* Parse(lua_State* L, void* input, void* buffer,
+                 const char* name) asm("__wrap__Z11luaY_parserP9lua_StateP3ZioP7MbufferPKc");
+const char* NameLocal(const Prototype* function, int local,
+                      int position) asm("__wrap__Z17luaF_getlocalnamePK5Protoii");
+int FindCall(lua_State* L, int level, lua_Debug* call) asm("__wrap_lua_getstack");
+void CollectStep(lua_State* L) asm("__wrap__Z9luaC_stepP9lua_State");
 void* LoadBytecode(lua_State* L, void* input, void* buffer,
                    const char* name) asm("__wrap__Z11luaU_undumpP9lua_StateP3ZioP7MbufferPKc");
 void Throw(lua_State* L, int status) asm("__wrap__Z10luaD_throwP9lua_Statei");
@@ -147,31 +87,6 @@ int Call(lua_State* L, Value* function,
 int Return(lua_State* L, Value* first) asm("__wrap__Z12luaD_poscallP9lua_StateP10lua_TValue");
 
 namespace {
-
-const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
-
-// Returns the heap of `L`. Returns null if `L` is null, or if it is the helper interpreter that
-// holds Lua's standard libraries (sandbox.cc) and has no budget.
-HeapState* FindHeap(lua_State* L) {
-  if (L == nullptr) return nullptr;
-  const Global& global = *StateOf(L).global;
-  return global.allocate == HeapState::Allocate ? static_cast<HeapState*>(global.allocator)
-                                                : nullptr;
-}
-
-// Charges `work` but never throws, for callers that cannot handle an exception. If the budget is
-// used up, the next Pay or Charge ends the script.
-void Owe(lua_State* L, int64_t work) {
-  if (HeapState* const heap = FindHeap(L)) heap->budget -= work;
-}
-
-void Pay(lua_State* L, int64_t work) {
-  HeapState* const heap = FindHeap(L);
-  if (heap == nullptr) return;
-  heap->budget -= work;
-  if (heap->budget < 0) [[unlikely]]
-    RaiseStop(L);
-}
 
 // Hashes long strings in full, because Lua's own hash skips bytes and so makes similar strings
 // collide. Short strings keep Lua's hash, so that tables have the same order as in Valkey.
@@ -206,26 +121,23 @@ int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
                        CanonicalNumber(va_arg(arguments, double)));
 }
 
-size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
-
-// Calls kSet to insert a key. If the insertion rehashes the table, charges the script for the
-// table's array part, which every rehash scans in full.
-template <auto kSet, typename Key>
-Value* SetAndCharge(lua_State* L, Table* table, Key key) {
-  const Node* const nodes = table->nodes;
-  Value* const value = kSet(L, table, key);
-  if (table->nodes != nodes) Owe(L, table->array_size / 4);
-  return value;
-}
-
-// Returns the key's position in traversal order, or 0 if the key is missing.
-size_t PlaceOf(Table* table, const Value* key) {
-  const auto value = reinterpret_cast<uintptr_t>(LuaGet(table, key));
-  const auto array_size = static_cast<size_t>(table->array_size);
-  const size_t in_array = (value - reinterpret_cast<uintptr_t>(table->array)) / sizeof(Value);
-  if (in_array < array_size) return in_array;
-  const size_t in_nodes = (value - reinterpret_cast<uintptr_t>(table->nodes)) / sizeof(Node);
-  return in_nodes < NodeCount(*table) ? array_size + in_nodes : 0;
+// Returns the most registers that one instruction fills, in `function` and the functions inside it.
+int WidestInstruction(const Prototype& function) {
+  // Opcodes and operand positions, from Lua's lopcodes.h.
+  enum Opcode { kLoadNil = 3, kCall = 28, kForIn = 33, kVararg = 37 };
+  int widest = 0;
+  for (const uint32_t instruction : std::span(function.code, function.code_size)) {
+    const auto opcode = static_cast<int>(instruction & 0x3f);
+    const auto a = static_cast<int>((instruction >> 6) & 0xff);
+    const auto b = static_cast<int>(instruction >> 23);
+    const auto c = static_cast<int>((instruction >> 14) & 0x1ff);
+    if (opcode == kLoadNil) widest = std::max(widest, b - a);
+    if (opcode == kVararg) widest = std::max(widest, b);
+    if (opcode == kCall || opcode == kForIn) widest = std::max(widest, c);
+  }
+  for (const Prototype* const child : std::span(function.children, function.child_count))
+    widest = std::max(widest, WidestInstruction(*child));
+  return widest;
 }
 
 }  // namespace
@@ -250,45 +162,6 @@ int FortifiedSprintf(char* out, int, size_t, const char* format, ...) {
   return size;
 }
 
-// A table keeps the slots of removed entries, so one step of a traversal may skip millions of them.
-// In a large table, each step is charged for the slots that it skips.
-int Next(lua_State* L, Table* table, Value* key) {
-  constexpr size_t kSmallPlacesMax = 64;
-  constexpr size_t kPlacesPerUnit = 4;
-  Pay(L, 2);
-  const size_t places = static_cast<size_t>(table->array_size) + NodeCount(*table);
-  if (places <= kSmallPlacesMax) return LuaNext(L, table, key);
-  const size_t from = PlaceOf(table, key);
-  const int found = LuaNext(L, table, key);
-  const size_t to = found != 0 ? PlaceOf(table, key) : places;
-  Pay(L, static_cast<int64_t>((to - from) / kPlacesPerUnit));
-  return found;
-}
-
-Value* Set(lua_State* L, Table* table, const Value* key) {
-  return SetAndCharge<LuaSet>(L, table, key);
-}
-
-Value* SetAt(lua_State* L, Table* table, int index) {
-  return SetAndCharge<LuaSetAt>(L, table, index);
-}
-
-// Wraps the length operator #. Beyond a table's array part, Lua finds the length by doubling an
-// index until it reaches a nil value. If the index would overflow, Lua scans the table linearly
-// from 1 instead. This function detects that case and charges for the scan.
-int Length(Table* table) {
-  const int length = LuaLength(table);
-  if (length < table->array_size || table->log2_node_count == 0) return length;
-  int index = table->array_size + 1;
-  for (; LuaGetAt(table, index)->type != LUA_TNIL; index *= 2) {
-    if (index >= INT_MAX / 2) {
-      Pay(t_running, length);
-      break;
-    }
-  }
-  return length;
-}
-
 // Charges for capturing a local variable in a closure. Lua has to search the open upvalues from the
 // top of the stack down to that variable.
 void* Capture(lua_State* L, Value* local) {
@@ -297,16 +170,56 @@ void* Capture(lua_State* L, Value* local) {
 }
 
 // Charges for each token in proportion to the nesting depth, because the parser searches all
-// enclosing functions for each name.
+// enclosing functions for each name. That search passes their local variables, so an unusual number
+// of them costs extra.
 void ReadToken(Lexer* lexer) {
+  constexpr int64_t kFreeLocalsMax = 128;
+  int64_t locals = 0;
+  for (const ParsedFunction* at = lexer->function; at != nullptr; at = at->enclosing)
+    locals += at->active_locals;
+  if (locals > kFreeLocalsMax) Surcharge(lexer->state, locals / 4);
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
+}
+
+// One instruction can fill 250 registers, as in `local a, b, c, ...`, and calls nothing that could
+// charge for it. So a program that contains such a wide instruction pays more for all instructions.
+Prototype* Parse(lua_State* L, void* input, void* buffer, const char* name) {
+  constexpr int kRegistersPerUnit = 24;
+  Prototype* const function = LuaParse(L, input, buffer, name);
+  if (HeapState* const heap = FindHeap(L); heap != nullptr && heap->surcharges) {
+    heap->instruction_work =
+        std::max(heap->instruction_work, 1 + WidestInstruction(*function) / kRegistersPerUnit);
+  }
+  return function;
+}
+
+// Charges for naming a variable in an error message. Lua searches the function's local variables,
+// and then all of its code up to `position`.
+const char* NameLocal(const Prototype* function, int local, int position) {
+  Surcharge(t_running, function->local_count / 4 + position);
+  return LuaNameLocal(function, local, position);
+}
+
+// Charges for walking up the call stack, as error(text, level) does.
+int FindCall(lua_State* L, int level, lua_Debug* call) {
+  Surcharge(L, std::clamp(level, 0, StateOf(L).call_count));
+  return LuaFindCall(L, level, call);
+}
+
+// Charges for a step of the garbage collector, which marks or sweeps a bounded number of objects.
+// Allocations alone do not pay for it, because a few cheap strings can start a cycle over millions
+// of tables.
+void CollectStep(lua_State* L) {
+  constexpr int64_t kStepVisits = 32;
+  SurchargeVisits(L, kStepVisits);
+  LuaCollectStep(L);
 }
 
 // Replaces Lua's bytecode loader, because crafted bytecode can forge any value. The input goes to
 // the source parser instead, which fails at the first byte.
 void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
-  return LuaParse(L, input, buffer, name);
+  return Parse(L, input, buffer, name);
 }
 
 // Looks up a metamethod. Charges for each lookup, because one instruction may follow a chain of a
@@ -322,17 +235,20 @@ const Value* Metafield(Table* metatable, int event, void* name) {
 // Finds or creates the interned copy of a string. Charges for its length, and for each collision in
 // its hash bucket.
 void* Intern(lua_State* L, const char* bytes, size_t size) {
-  constexpr uint8_t kWhites = 3;  // The collector's two colors for unmarked objects.
   Global& global = *StateOf(L).global;
   const std::string_view text(bytes, size);
   const uint32_t hash = HashString(L, text);
   String*& bucket = global.buckets[hash & static_cast<uint32_t>(global.bucket_count - 1)];
   String* string = bucket;
-  size_t passed = 0;
+  const auto length_work = static_cast<int64_t>(size / 32);
+  int64_t passed = 0;
   for (; string != nullptr; string = string->next, ++passed) {
-    if (string->hash == hash && std::string_view(string->bytes(), string->size) == text) break;
+    if (string->hash != hash) continue;
+    if (std::string_view(string->bytes(), string->size) == text) break;
+    Surcharge(L, length_work);
   }
-  Pay(L, static_cast<int64_t>(passed + size / 32));
+  Pay(L, passed + length_work);
+  if (passed > kFreeCollisionsMax) SurchargeVisits(L, passed);
   if (string != nullptr) {
     // If the string is marked with the previous collection cycle's white, it is garbage that has
     // not been freed yet. Flip its color to revive it.
@@ -357,7 +273,6 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
 // Charges for raising a Lua error. Errors are C++ exceptions, whose cost grows with the number of C
 // calls to unwind.
 void Throw(lua_State* L, int status) {
-  constexpr int64_t kUnwindWork = 200;
   Owe(L, kUnwindWork * StateOf(L).c_calls);
   LuaThrow(L, status);
 }
@@ -365,7 +280,7 @@ void Throw(lua_State* L, int status) {
 // Each coroutine has its own instruction counter, and may finish before the count hook first runs.
 // A coroutine is therefore charged one full hook interval when it starts.
 int Resume(lua_State* L, int arguments) {
-  Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions);
+  Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions * HeapOf(L).instruction_work);
   return PassStop(L, LuaResume(L, arguments));
 }
 
@@ -385,9 +300,14 @@ int Compare(const char* left, const char* right) {
   return static_cast<uint8_t>(left[equal]) - static_cast<uint8_t>(right[equal]);
 }
 
+// Charges for converting text to a number. An extreme exponent needs arithmetic on long integers.
 int ParseNumber(const char* text, lua_Number* number) {
+  constexpr int kParseWork = 4;
   Pay(t_running, static_cast<int64_t>(std::strlen(text) / 4));
-  return LuaParseNumber(text, number);
+  const int parsed = LuaParseNumber(text, number);
+  const bool has_exponent = std::isfinite(*number) && *number != 0;
+  Surcharge(t_running, kParseWork + (has_exponent ? std::abs(std::ilogb(*number)) / 32 : 0));
+  return parsed;
 }
 
 // Reserves stack space and charges for it. This meters functions that return many values, such as

@@ -26,6 +26,9 @@ inline constexpr int kHookInstructions = 1000;
 // The work charged for converting one number to text.
 inline constexpr int64_t kNumberTextWork = 40;
 
+// The work charged for each nested C call that an error unwinds.
+inline constexpr int64_t kUnwindWork = 200;
+
 // The state of one script call, or of loading one library.
 struct Run {
   Host* host = nullptr;
@@ -65,6 +68,15 @@ class HeldBuffer {
 [[noreturn]] void RaiseStop(lua_State* L);
 // Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
+// Works like Charge, for work that is free at feature level 1 (HeapState::surcharges). Does nothing
+// if `L` is null.
+void Surcharge(lua_State* L, int64_t work);
+// Surcharges a recursive encoder or decoder for a container at `depth`. An error would have to
+// unwind each level, which takes far longer than entering it.
+inline void SurchargeNesting(lua_State* L, int depth) {
+  constexpr int kFreeDepthMax = 16;
+  if (depth > kFreeDepthMax) Surcharge(L, kUnwindWork);
+}
 // Returns an upper bound for the work of compiling the text.
 int64_t CompileWork(std::string_view text);
 // Re-raises a stop that a protected call has caught, so that scripts cannot catch it. If the script
@@ -72,6 +84,10 @@ int64_t CompileWork(std::string_view text);
 // Call this before reading the stack: when Lua catches a foreign exception such as a stop, it
 // leaves an uninitialized slot in place of the error value.
 inline int PassStop(lua_State* L, int status) {
+  // An error handler that keeps failing overflows the C stack. Lua then unwinds that stack without
+  // passing through overrides.cc, which charges for all other errors.
+  if (status == LUA_ERRERR && HeapOf(L).surcharges) [[unlikely]]
+    HeapOf(L).budget -= kUnwindWork * LUAI_MAXCCALLS;
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
   return status;

@@ -438,7 +438,10 @@ int FormatString(lua_State* L) {
       const std::string modifiers = TakeModifiers(L, &format);
       const size_t before = out.size();
       AppendConverted(L, argument, modifiers, format.empty() ? '\0' : format.front(), &out);
-      Charge(L, kNumberTextWork + static_cast<int64_t>((out.size() - before) / 2));
+      const auto bytes = static_cast<int64_t>(out.size() - before);
+      Charge(L, kNumberTextWork + bytes / 2);
+      // Digits beyond the precision of a double need arithmetic on long integers.
+      if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Surcharge(L, 4 * bytes);
       if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
     }
     format.remove_prefix(1);
