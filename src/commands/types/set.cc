@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <limits>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -15,6 +16,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -71,16 +73,23 @@ void Srem(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
-// Removes and returns a random member. Also appends the member to the SREM command that the caller
-// has recorded for replicas with NoteEffect.
-std::string PopRandom(Context& ctx, Random& random) {
-  const Object& object = *ctx.db.FindNoTouch(ctx.args[1]);
-  const SetReader reader(object);
-  std::string member(reader.At(random.Below(reader.size())));
-  SetWriter(ctx.db, ctx.args[1]).Remove(member);
-  const std::string_view removed[] = {member};
-  ExtendEffect(ctx, removed);
-  return member;
+// Removes `count` random members, and replies with each. The set must have that many.
+void PopRandom(Context& ctx, size_t count) {
+  // Each writer looks up the key, and adds one change to the checksum that nodes compare. Nodes of
+  // feature level 1 expect a change for each member.
+  const bool one_change = ctx.db.access().feature_level >= keyspace::kCheckedBoundsLevel;
+  Random random(ctx.seed);
+  NoteEffect(ctx, "srem", ctx.args[1]);
+  std::optional<SetWriter> set;
+  for (; count > 0; --count) {
+    if (!set || !one_change) set.emplace(ctx.db, ctx.args[1]);
+    const SetReader reader(*set->object());
+    const std::string member(reader.At(random.Below(reader.size())));
+    set->Remove(member);
+    const std::string_view removed[] = {member};
+    ExtendEffect(ctx, removed);
+    ctx.reply.Bulk(member);
+  }
 }
 
 void SpopMany(Context& ctx) {
@@ -98,9 +107,7 @@ void SpopMany(Context& ctx) {
     ctx.db.Delete(ctx.args[1]);
     return NoteEffect(ctx, "unlink", ctx.args[1]);
   }
-  Random random(ctx.seed);
-  NoteEffect(ctx, "srem", ctx.args[1]);
-  for (size_t i = 0; i < wanted; ++i) ctx.reply.Bulk(PopRandom(ctx, random));
+  PopRandom(ctx, wanted);
 }
 
 void Spop(Context& ctx) {
@@ -109,9 +116,7 @@ void Spop(Context& ctx) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kSet, &object)) return;
   if (object == nullptr) return ctx.reply.Null();
-  Random random(ctx.seed);
-  NoteEffect(ctx, "srem", ctx.args[1]);
-  ctx.reply.Bulk(PopRandom(ctx, random));
+  PopRandom(ctx, 1);
 }
 
 void Smove(Context& ctx) {

@@ -77,6 +77,7 @@ class HashWriter {
   HashWriter(const HashWriter&) = delete;
   HashWriter& operator=(const HashWriter&) = delete;
 
+  const Object* object() const { return edit_.object(); }  // null if the key is missing
   size_t size() const;
   std::optional<std::string_view> Get(std::string_view field) const;
   // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.

@@ -88,6 +88,8 @@ class SetWriter {
   SetWriter(const SetWriter&) = delete;
   SetWriter& operator=(const SetWriter&) = delete;
 
+  // Returns null if the key is missing. The next change may move the object.
+  const Object* object() const { return fields_ ? fields_->object() : ints_->object(); }
   size_t size() const;
   bool Add(std::string_view member);     // true if the member is new
   bool Remove(std::string_view member);  // true if the member existed
