@@ -15,6 +15,8 @@ constexpr int64_t kFixedElements = 3;  // an entry's flags and the two parts of 
 
 int64_t Distance(uint64_t from, uint64_t to) { return static_cast<int64_t>(to - from); }
 
+uint32_t ShortOffset(size_t at) { return at <= UINT32_MAX ? static_cast<uint32_t>(at) : 0; }
+
 }  // namespace
 
 void StreamEntry::ForEach(
@@ -37,6 +39,7 @@ StreamLeaf::StreamLeaf(StreamId id, std::span<const std::string_view> fields) : 
   AppendNumber(static_cast<int64_t>(fields.size() / 2), &block_);
   for (size_t i = 0; i < fields.size(); i += 2) AppendElement(fields[i], &block_);
   AppendNumber(0, &block_);
+  first_at_ = ShortOffset(block_.size());
   elements_bytes_ = BytesInListpack(block_);
   Append(id, fields);
 }
@@ -83,6 +86,7 @@ void StreamLeaf::Append(StreamId id, std::span<const std::string_view> fields) {
     block_ = std::move(fitting.append(block_));
   }
   last_ = id;
+  last_at_ = ShortOffset(begin);
   ++live_;
 }
 
@@ -95,16 +99,20 @@ void StreamLeaf::Remove(const StreamEntry& entry) {
 bool StreamLeaf::Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block) {
   first_ = first;
   block_ = block;
+  first_at_ = last_at_ = 0;
   elements_bytes_ = BytesInListpack(block);
   LeafReader reader(*this);
   if (reader.name_count_ == 0) return false;
+  first_at_ = ShortOffset(block.size() - reader.left_.size());
   StreamId last_live;
-  for (StreamEntry entry; reader.NextOfAll(&entry);) {
+  StreamEntry entry;
+  while (reader.NextOfAll(&entry)) {
     if (entry.id < first || entry.id <= last_live) return false;
     last_ = entry.id;
     if (!entry.deleted_) last_live = entry.id;
     ++(entry.deleted_ ? deleted_ : live_);
   }
+  last_at_ = ShortOffset(entry.flags_at_);
   return reader.valid_ && live_ == live && deleted_ == deleted;
 }
 
@@ -115,6 +123,11 @@ LeafReader::LeafReader(const StreamLeaf& leaf) : leaf_(leaf), left_(leaf.block_)
   std::string_view name;
   valid_ = TakeNumber(&left_, &count) && count > 0;
   names_ = left_;
+  if (leaf.first_at_ != 0) {
+    left_ = leaf.block().substr(leaf.first_at_);
+    name_count_ = static_cast<uint64_t>(count);
+    return;
+  }
   for (int64_t i = 0; valid_ && i < count; ++i) valid_ = TakeElement(&left_, &name);
   int64_t end = 0;
   valid_ = valid_ && TakeNumber(&left_, &end) && end == 0;
@@ -142,6 +155,11 @@ bool LeafReader::NextOfAll(StreamEntry* entry) {
   entry->field_count = static_cast<uint64_t>(count);
   entry->names_ = names_;
   entry->values_ = left_;
+  if (entry->flags_at_ == leaf_.last_at_) {
+    left_ = {};
+    valid_ = true;
+    return true;
+  }
   std::string_view element;
   for (int64_t i = 0; i < count; ++i) {
     if (entry->own_names_ && !TakeElement(&left_, &element)) return false;

@@ -73,6 +73,10 @@ class StreamLeaf {
   StreamId last_;
   uint32_t live_ = 0;
   uint32_t deleted_ = 0;
+  // The offsets of the first and the last entry, or 0 if unknown. They let a search pass an entry
+  // with any number of fields in constant time: such an entry fills its leaf, so it is the last.
+  uint32_t first_at_ = 0;
+  uint32_t last_at_ = 0;
   size_t elements_bytes_ = 0;  // size that the block's elements would have in a listpack
   std::string block_;
 };
