@@ -18,7 +18,6 @@
 #include "commands/core/spec.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/string_value.h"
@@ -375,24 +374,12 @@ void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
       });
 }
 
-// Returns false if the values that GET finds exceed the budget, and ONCE would hold them all
-// because it defers nothing. A script has a limit of its own for replies.
-bool AffordsValues(const Context& ctx, std::span<const Item> items, std::span<const Pattern> gets,
-                   PatternMeter meter) {
-  const bool held = ctx.session == nullptr && ctx.deferred == nullptr && ctx.script == nullptr;
-  if (!held || ctx.db.access().feature_level < keyspace::kCheckedBoundsLevel) return true;
-  return std::ranges::all_of(items, [&](const Item& item) {
-    return VisitValues(ctx.db, item.element, gets, meter, [](std::string_view) {});
-  });
-}
-
 void FinishSort(Context& ctx, Sorter& sorter, std::string_view target, PatternMeter& meter) {
   if (meter.exceeded()) return RefuseOverBudget(ctx);
   std::span<const Item> items;
   if (!sorter.Finish(ctx.reply, &items)) return;
   if (sorter.args().target != 0) return StoreSorted(ctx, target, items, sorter.args().gets, meter);
   if (sorter.args().gets.empty()) return ReplyElements(ctx.reply, items);
-  if (!AffordsValues(ctx, items, sorter.args().gets, meter)) return RefuseOverBudget(ctx);
   ReplyValues(ctx, items, sorter.args().gets, meter);
 }
 

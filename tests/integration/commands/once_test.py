@@ -126,11 +126,11 @@ def test_only_the_node_of_the_client_builds_a_large_reply(cluster):
 
 def test_repeated_values_in_a_reply_count_as_growth(client):
     value = b"x" * 1_000_000
-    client.pipeline([("XADD", "s", 1, "f", value), ("XGROUP", "CREATE", "s", "g", 0), ("SET", "v1", value),
-                     ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"), ("RPUSH", "l", 1),
+    client.pipeline([("XADD", "s", 1, "f", value), ("XGROUP", "CREATE", "s", "g", 0),
+                     ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"),
                      ("CONFIG", "SET", "storage.apply-growth-limit", "8mb")])
     for count in 4, 20:
-        for i, call in enumerate([("XCLAIM", "s", "g", "c", 0, *[1] * count), ("SORT", "l", *["GET", "v*"] * count),
+        for i, call in enumerate([("XCLAIM", "s", "g", "c", 0, *[1] * count),
                                   ("XREADGROUP", "GROUP", "g", "c", "STREAMS", *["s"] * count, *[0] * count)]):
             reply = client.command(*once(f"r{count}:{i}", *call))
             assert len(reply) == 4 if count == 4 else "apply-growth-limit" in error_of(reply)
