@@ -635,6 +635,26 @@ def test_a_single_node_says_that_it_replays(systemd):
         assert client.pipeline([("AUTH", "new"), ("GET", "n")]) == ["OK", count]
 
 
+def test_a_stop_does_not_wait_for_the_replay():
+    node = lone_node({"save": "3600 1"})
+    with node.client() as client:
+        count = fill_log(client, node)
+    node.kill()
+    await_loading(node.start(wait=False))
+    with pytest.raises(ConnectionError):
+        node.command("SHUTDOWN")
+    node.expect_exit(0)
+
+    node.args["requirepass"] = "new"
+    await_loading(node.start(wait=False))
+    assert error_of(node.command("SHUTDOWN")).startswith("NOAUTH"), "the configured password counts at once"
+    node.stop()
+    assert node.log.read_text().count("this node leads") == 1, "only the first start has finished"
+    assert not list(node.folder.rglob("*.rdb"))
+    del node.args["requirepass"]
+    assert node.start().command("GET", "n") == count
+
+
 def test_a_member_says_that_it_replays(start_cluster, systemd):
     cluster = start_cluster(STEADY, metrics=True)
     leader, (node, _) = cluster.wait_serving(), cluster.followers()

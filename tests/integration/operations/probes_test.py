@@ -1,6 +1,7 @@
 """/livez and /readyz tell a supervisor what it must know, and nothing else."""
 import http.client
 import os
+import signal
 
 import pytest
 
@@ -55,6 +56,14 @@ def test_a_loading_node_is_alive_but_not_ready(tmp_path, https):
         assert (status("/readyz"), status("/health")) == (503, 503)
     finally:
         node.kill()
+
+
+def test_a_signal_ends_the_loading(tmp_path):
+    os.mkfifo(tmp_path / "data-label")
+    node = Server({"metrics.port": free_port()}, folder=tmp_path).start(wait=False)
+    wait_ready(node, NOT_READY)
+    node.process.send_signal(signal.SIGTERM)
+    node.expect_exit(0)
 
 
 def test_readiness_follows_the_disk_the_log_and_the_leader(start_cluster):

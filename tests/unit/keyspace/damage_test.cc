@@ -50,12 +50,12 @@ class Damage : public ::testing::Test {
     bytes_ = file->Read(0, ~size_t{0}).value();
   }
 
-  static Status Load(std::string_view bytes) {
+  static Status Load(std::string_view bytes, int threads = 2) {
     TestFiles files;
     EXPECT_TRUE(files.Create(kCheckpointName).value()->Append(bytes).ok());
     Keyspace keyspace({.databases = 2});
     Checkpointer checkpointer(&keyspace, &files);
-    return checkpointer.Load(2).status();
+    return checkpointer.Load(threads).status();
   }
 
   std::vector<std::string> blocks_;
@@ -71,6 +71,21 @@ TEST_F(Damage, AFlippedBitIsFound) {
     const size_t at = random.Below(damaged.size());
     damaged[at] ^= static_cast<char>(1 << random.Below(8));
     ASSERT_EQ(Load(damaged).code(), StatusCode::kCorruption) << "byte " << at;
+  }
+}
+
+// Loading also counts the keys, so a run of blocks that no thread takes would fail.
+TEST_F(Damage, AnyNumberOfThreadsChecksEveryBlock) {
+  for (const int threads : {1, 3, 16}) {
+    ASSERT_TRUE(Load(bytes_, threads).ok()) << threads << " threads";
+    size_t end = 0;
+    for (size_t block = 0; block + 1 < blocks_.size(); ++block) {
+      end += blocks_[block].size();
+      std::string damaged = bytes_;
+      damaged[end - 1] ^= 1;
+      ASSERT_EQ(Load(damaged, threads).code(), StatusCode::kCorruption)
+          << threads << " threads, block " << block;
+    }
   }
 }
 

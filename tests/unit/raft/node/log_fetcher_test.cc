@@ -117,6 +117,17 @@ TEST_F(LogFetcherTest, FetchesLongEntriesInBackground) {
   EXPECT_EQ(log_.reads, 1) << "one read for all who asked";
 }
 
+// The core asks for more as long as the applier holds less than its limit.
+TEST_F(LogFetcherTest, FetchesALongReplayInPieces) {
+  for (LogIndex i = 1; i <= 8; ++i) Append(1, i, kLarge / 8);
+  std::atomic<int> got{0};
+  Start([&] { got = static_cast<int>(fetcher_.Entries(1, 9, kNoLimit).value().size()); });
+  EXPECT_EQ(fetcher_.Entries(1, 9, kNoLimit).status().code(), StatusCode::kBusy);
+  Await(got, 1);
+  fetcher_.Stop();
+  EXPECT_EQ(got, 2);
+}
+
 // While a compaction waits for a large read, even a short read for another follower would block.
 TEST_F(LogFetcherTest, FetchesLockedEntriesInBackground) {
   Append(1, 1, 1000);

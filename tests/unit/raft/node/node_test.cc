@@ -359,6 +359,26 @@ TEST_P(NodeTest, RestartAppliesLogAgain) {
   node->Stop();
 }
 
+TEST_P(NodeTest, StopLeavesAReplayToTheNextStart) {
+  {
+    const auto node = MakeNode(&machine_);
+    ASSERT_TRUE(testing::StartNode(*node).ok());
+    TestProposal proposal("kept");
+    Propose(*node, proposal);
+    WaitUntil([&] { return proposal.applied.load(); }, "the proposal is applied");
+  }
+  OutcomeRecorder again;
+  const auto node = MakeNode(&again);
+  node->SetScheduler([](bool) {});
+  const LogIndex last = storage_.LastIndex();
+  ASSERT_TRUE(node->Open().ok());
+  node->WakeLog();
+  WaitUntil([&] { return node->GetStatus().commit_index >= last; }, "the log is committed");
+  node->Stop();
+  EXPECT_TRUE(again.names().empty());
+  EXPECT_TRUE(node->stopped_clean());
+}
+
 TEST_P(NodeTest, RecoversFromFullDisk) {
   const auto node = MakeNode(&machine_);
   ASSERT_TRUE(testing::StartNode(*node).ok());
