@@ -17,7 +17,11 @@ bool ReadCommandBody(std::string_view* in, CommandRecord* command) {
   if (count == 0 || count > in->size()) return false;  // Each argument takes a byte or more.
   command->args.resize(count);
   for (std::string_view& arg : command->args) {
-    if (!GetLengthPrefixed(in, &arg)) return false;
+    // GetLengthPrefixed would copy *in just after it was stored, which stalls the processor.
+    uint64_t size = 0;
+    if (!GetVarint(in, &size) || size > in->size()) return false;
+    arg = {in->data(), size};
+    in->remove_prefix(size);
   }
   return true;
 }
