@@ -543,6 +543,7 @@ void Xdel(Context& ctx) {
     return ParseStreamId(text, &id) && entries.Find(id) != nullptr;
   };
   const Args ids = ctx.args.subspan(2);
+  SpendOnLookups(ctx, ids.size());
   if (std::none_of(ids.begin(), ids.end(), exists)) return ctx.reply.Integer(0);
   StreamWriter stream(ctx.db, ctx.args[1]);
   int64_t removed = 0;
@@ -634,6 +635,7 @@ void DeleteEntries(Context& ctx) {
   ArgParser parser(ctx.args, kAcknowledges ? 3 : 2);
   const DeleteArgs args = ParseDeleteArgs(parser);
   if (!parser.Check(ctx)) return;
+  SpendOnLookups(ctx, args.ids.size());
   const StreamGroup* const group =
       kAcknowledges && object != nullptr ? StreamOf(*object).FindGroup(ctx.args[2]) : nullptr;
 

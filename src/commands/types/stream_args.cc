@@ -10,6 +10,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -218,6 +219,11 @@ void NoteClaims(const Context& ctx, std::string_view key, const keyspace::Stream
     NoteForIds(ctx, {"xclaim", key, group.name, consumer, "0"}, ids.first(count), options);
     ids = ids.subspan(count);
   }
+}
+
+void SpendOnLookups(Context& ctx, size_t count) {
+  if (ctx.script != nullptr && ctx.db.access().feature_level >= keyspace::kCheckedBoundsLevel)
+    Spend(ctx.budget, {.work = static_cast<int64_t>(count) * 2 * kElementWork});
 }
 
 }  // namespace kiwi::commands

@@ -93,6 +93,9 @@ inline int64_t ShownIdleMs(const Context& ctx, int64_t since_ms) {
   return std::max<int64_t>(ctx.display_ms() - since_ms, 0);
 }
 
+// Charges a script for looking up `count` ids, each of which may take a scan of a whole leaf.
+void SpendOnLookups(Context& ctx, size_t count);
+
 // Returns the cost of finding or changing one pending entry of a consumer.
 inline Cost CostOfPending(std::string_view consumer, bool is_new) {
   return {.work = kElementWork + CopyWork(consumer.size()),

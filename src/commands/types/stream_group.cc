@@ -233,6 +233,7 @@ void Xnack(Context& ctx) {
   ArgParser parser(ctx.args, 3);
   NackArgs nack = ParseNack(parser);
   if (!parser.Check(ctx)) return;
+  SpendOnLookups(ctx, nack.ids.size());
   std::erase_if(nack.ids, [&](StreamId id) {
     return found_group->pending().Find(id) == nullptr &&
            (!nack.force || StreamLookup(*found).Find(id) == nullptr);
@@ -346,6 +347,7 @@ void Xclaim(Context& ctx) {
   if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
   ClaimArgs claim;
   if (!ParseClaim(ctx, &claim)) return;
+  SpendOnLookups(ctx, claim.ids.size());
   std::vector<StreamId> claimed;
   std::vector<StreamId> gone;  // Pending, but deleted from the stream.
   StreamWriter stream(ctx.db, ctx.args[1], kGroups);

@@ -430,6 +430,8 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
 // log. As a result, polling by an idle consumer costs at most one log entry per second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
+  // Leave it to the budget if looking up long names in many streams would take long.
+  if (read.keys.size() * (read.group.size() + read.consumer.size()) > kMaxBytesAtOnce) return false;
   std::vector<StreamId> ids;
   if (!FindIds(ctx, read, &ids)) return true;
   for (size_t i = 0; i < ids.size(); ++i) {
