@@ -43,13 +43,14 @@ class Source {
       : weight_(weight), counts_(counts) {
     if (object == nullptr) return;
     if (object->type() == Type::kSet) {
-      set_.emplace(*object);
+      size_ = set_.emplace(*object).size();
     } else {
       sorted_.emplace(*object);
+      size_ = Temporary(*sorted_).size();
     }
   }
 
-  size_t size() const { return set_ ? set_->size() : sorted_ ? sorted_->size() : 0; }
+  size_t size() const { return size_; }
   bool Has(std::string_view member) const {
     return set_ ? set_->Contains(member) : sorted_ && sorted_->Score(member).has_value();
   }
@@ -63,8 +64,9 @@ class Source {
   void ForEach(FunctionRef<void(std::string_view member, double score)> visit) const {
     if (set_) return set_->ForEach([&](std::string_view member) { visit(member, weight_); });
     if (!sorted_) return;
-    sorted_->ForEach(0, sorted_->size(), /*reverse=*/false,
-                     [&](const ScoredMember& item) { visit(item.member, Weighted(item.score)); });
+    Temporary(*sorted_).ForEach(0, size_, /*reverse=*/false, [&](const ScoredMember& item) {
+      visit(item.member, Weighted(item.score));
+    });
   }
 
   // Visits some members, starting at `position`, which is 0 for the first call. Returns the next
@@ -81,6 +83,9 @@ class Source {
   }
 
  private:
+  // A reader keeps the members of a packed set once it has unpacked them. A call may name one key
+  // thousands of times, so only temporary readers do that.
+  static ZsetReader Temporary(const ZsetReader& reader) { return reader; }
   double Weighted(double score) const {
     const double weighted = counts_ ? weight_ : score * weight_;
     return std::isnan(weighted) ? 0 : weighted;  // Infinity times 0.
@@ -88,6 +93,7 @@ class Source {
 
   double weight_;
   bool counts_;
+  size_t size_ = 0;
   std::optional<SetReader> set_;
   std::optional<ZsetReader> sorted_;
 };
