@@ -19,6 +19,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -545,15 +546,11 @@ std::optional<int64_t> Fit(const BitfieldOperation& operation, Wide value) {
 
 // --- commands ---
 
-std::string_view BytesAt(const Context& ctx, StringScratch& scratch) {
-  const Object* const object = ctx.db.FindNoTouch(ctx.args[1]);
-  return object == nullptr ? "" : StringBytes(*object, scratch);
-}
-
-void Execute(Context& ctx, const BitfieldOperation& operation) {
+// `object` is the value at args[1], or null. It is updated after a write, which may move it.
+void Execute(Context& ctx, const BitfieldOperation& operation, const Object*& object) {
   StringScratch scratch;
   const Field& field = operation.field;
-  const int64_t before = ReadBits(BytesAt(ctx, scratch), field);
+  const int64_t before = ReadBits(object == nullptr ? "" : StringBytes(*object, scratch), field);
   if (operation.action == Action::kGet) return ctx.reply.Integer(before);
   Wide wanted = operation.value;
   if (operation.action == Action::kIncrement) {
@@ -565,6 +562,7 @@ void Execute(Context& ctx, const BitfieldOperation& operation) {
   if (!value) return ctx.reply.Null();
   if (*value != before) {
     Write(StringOpen(ctx.db, ctx.args[1], field.first_byte(), field.byte_count()), field, *value);
+    object = ctx.db.FindNoTouch(ctx.args[1]);
   }
   ctx.reply.Integer(operation.action == Action::kSet ? before : *value);
 }
@@ -578,15 +576,27 @@ void Bitfield(Context& ctx) {
   if (!parser.Check(ctx) || !FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (call.written_bytes > (object == nullptr ? 0 : StringLength(*object))) {
     StringOpen(ctx.db, ctx.args[1], call.written_bytes - 1, 1);
+    object = ctx.db.FindNoTouch(ctx.args[1]);
   }
   ctx.reply.Array(call.operations.size());
-  for (const BitfieldOperation& operation : call.operations) Execute(ctx, operation);
+  for (const BitfieldOperation& operation : call.operations) Execute(ctx, operation, object);
 }
 
 uint64_t EndOfBitfield(Args args) {
   ArgParser parser(args, 2);
   const size_t end = ParseBitfield(parser).written_bytes;
   return parser.ok() ? end : 0;
+}
+
+// Each write after the first looks up the key again, which matters if the key is long.
+Cost ExcessOfBitfield(const Command& command, Args args, const keyspace::Db& db) {
+  constexpr size_t kArgsPerWrite = 4;
+  Cost cost = CostOfExtension<EndOfBitfield>(command, args, db);
+  if (db.access().feature_level >= keyspace::kCheckedBoundsLevel) {
+    const auto writes_max = static_cast<int64_t>((args.size() - 2) / kArgsPerWrite);
+    cost.work += std::max<int64_t>(writes_max - 1, 0) * CopyWork(args[1].size());
+  }
+  return cost;
 }
 
 uint16_t KeyFlagsOfBitfield(Args args) {
@@ -634,7 +644,7 @@ constexpr CommandSpec kBitmapCommands[] = {
          {.growth = GrowthOfExtension<EndOfBitfield>,
           .is_short = IsShortExtension<EndOfBitfield>,
           .events = {'$', "setbit"},
-          .excess = CostOfExtension<EndOfBitfield>}),
+          .excess = ExcessOfBitfield}),
     Spec("bitfield_ro", Bitfield<false>, -2, kReadOnly | kFast, kReadsKey,
          {"key [GET encoding offset]...", "6.0.0", "O(1) for each operation",
           "Reads integers of any width inside a string."}),
