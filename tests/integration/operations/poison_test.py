@@ -1,4 +1,4 @@
-"""A record that crashes or hangs the applier is skipped, as docs/guides/poison.md says."""
+"""A record that crashes, hangs or exhausts the applier is skipped, as docs/guides/poison.md says."""
 import contextlib
 import itertools
 import json
@@ -74,6 +74,18 @@ def wait_fault(node, text):
     wait_until(f"{node} says: {text}", lambda: text in node.status().get("write_fault", ""))
 
 
+def interrupt(servers, count, stop):
+    """Kills or stops the servers once the poison has hung them `count` times, the last time for a second."""
+    def hangs(node):
+        runs = node.log.read_text().split("kind=poison")
+        return len(runs) > count and "holds up all writes" in runs[-1]
+    wait_until("the record hangs", lambda: all(map(hangs, servers)))
+    for node in servers:
+        node.process.send_signal(signal.SIGTERM if stop else signal.SIGKILL)
+    for node in servers:
+        node.expect_exit(1 if stop else -signal.SIGKILL)
+
+
 @contextlib.contextmanager
 def other_writes(servers):
     """Writes through all servers meanwhile, and then checks that no acknowledged write is lost."""
@@ -114,8 +126,9 @@ def test_service_returns_without_an_operator(start_cluster, target, effect):
 
 @pytest.mark.parametrize("effect", ["stack-overflow", "failed-check", "bad-alloc",
                                     pytest.param("spin", marks=pytest.mark.slow)])
-def test_only_the_record_is_left_out_of_its_entry(start_node, tmp_path, effect):
-    node = start_node(POISON | {"metrics.port": free_port(), "log.audit-file": tmp_path / "audit"})
+def test_at_level_1_only_the_record_is_left_out_of_its_entry(start_node, tmp_path, effect):
+    node = start_node(POISON | {"raft.feature-level-max": 1, "metrics.port": free_port(),
+                                "log.audit-file": tmp_path / "audit"})
     poison(node, [("INCR", "before"), ("SET", f"poison:{effect}", 1), ("INCR", "after")])
     wait_skipped([node], 1)
     assert node.command("MGET", "before", f"poison:{effect}", "after") == [b"1", None, b"1"]
@@ -128,6 +141,121 @@ def test_only_the_record_is_left_out_of_its_entry(start_node, tmp_path, effect):
     lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
     (line,) = [line for line in lines if line["event"] == "skip_poison"]
     assert (line["position"], line["command"]) == (position, "set")
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_queued_poison_records_cost_one_outage(start_cluster, start_node, tmp_path, size):
+    cluster = start_cluster(POISON, size)
+    archive = tmp_path / "archive"
+    succeeded(ctl("archive", archive, "--once", node=cluster.leader()))
+    bad_calls = [("SET", "poison:segfault", i) for i in range(50)]
+    poison(cluster.leader(), [("INCR", "before"), *bad_calls, ("INCR", "after")])
+    wait_skipped(cluster.servers, 1)
+    wait_equal(cluster.servers)
+    assert [node.log.read_text().count("crashed while applying") for node in cluster.servers] == [2] * size
+    assert cluster.leader().command("MGET", "before", "after") == [b"1", None]
+    if size == 1:
+        succeeded(ctl("archive", archive, "--once", node=cluster.leader()))
+        restored = start_node(POISON | {"restore-from": archive})
+        assert restored.command("MGET", "before", "after", "serving") == [b"1", None, b"1"]
+
+
+def test_a_record_that_exhausts_memory_is_skipped(start_node):
+    node = start_node(POISON | {"storage.apply-growth-limit": "1mb"})
+    poison(node, CONTEXTS["alone"]("leak"))
+    node.expect_exit(-signal.SIGKILL)  # The node cannot see this limit in advance.
+    node.start(wait=False)
+    wait_skipped([node], 1)
+    assert node.log.read_text().count("ran out of memory while applying") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
+def test_an_orderly_stop_during_a_hang_does_not_prevent_the_skip(start_cluster, size):
+    cluster = start_cluster(POISON | {"shutdown-timeout": 1}, size)
+    node = cluster.followers()[0] if size == 3 else cluster.leader()
+    with cluster.leader().client() as client:
+        client.send(encode("SET", "poison:hang", 1))
+        interrupt([node], 1, stop=True)
+    node.start(wait=False)
+    wait_skipped(cluster.servers, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", [False, True])
+@pytest.mark.parametrize("size", [1, 3])
+def test_an_interrupted_record_is_retried_and_never_skipped(start_cluster, size, stop):
+    cluster = start_cluster(POISON | {"shutdown-timeout": 1, "storage.apply-work-limit": 10**9}, size)
+    with cluster.leader().client() as client:
+        client.send(encode("SET", "poison:hang", 1))
+        for attempt in range(2):
+            interrupt(cluster.servers, attempt + 1, stop)
+            for node in cluster.servers:
+                if attempt == 1:
+                    node.args["fault.poison"] = "no"  # The record is harmless after all.
+                node.start(wait=False)
+    for node in cluster.servers:
+        wait_until("the record has run", lambda: node.ask("GET", "poison:hang") == b"1")
+        assert not bans(node) and not (stop and "action=hold" in node.log.read_text())
+
+
+def test_a_single_node_stops_in_the_middle_of_a_replayed_record(start_node):
+    node = start_node(POISON | {"fault.poison": "no", "shutdown-timeout": 1, "storage.apply-work-limit": 10**9})
+    ok(node.command("SET", "poison:hang", 1))
+    node.kill()
+    node.args["fault.poison"] = "yes"
+    interrupt([node.start(wait=False)], 1, stop=True)
+    node.args["fault.poison"] = "no"
+    assert node.start().command("GET", "poison:hang") == b"1"
+    assert "kills=0" in node.log.read_text()
+
+
+def test_a_mark_that_is_older_than_the_log_is_no_proof(start_node, tmp_path):
+    node = start_node(POISON | {"fault.poison": "no", "raft.log-dir": tmp_path / "log"})
+    node.stop()
+    mark = node.folder / "apply-mark"
+    old = mark.read_bytes()
+    ok(node.start().command("SET", "poison:segfault", 1))
+    node.kill()
+    mark.write_bytes(old)
+    node.args["fault.poison"] = "yes"
+    node.start(wait=False)
+    wait_fault(node, "cannot prove that it has never finished it")
+
+
+def test_a_slow_record_that_has_finished_leaves_no_proof(start_node):
+    node = start_node(POISON | {"fault.poison": "no"})
+    ok(node.command("DEBUG", "SET-DISABLE-DENY-SCRIPTS", 1))
+    ok(node.command("EVAL", "redis.call('SET', 'poison:segfault', 1) redis.call('DEBUG', 'SLEEP', 0.5)", 0))
+    node.kill()
+    node.args["fault.poison"] = "yes"
+    node.start(wait=False)
+    wait_fault(node, "cannot prove that it has never finished it. Restart this node to try")
+
+
+@pytest.mark.parametrize("remedy", ["retry", "consent"])
+def test_a_node_that_was_killed_in_a_record_waits_and_retries(start_node, remedy):
+    node = start_node(POISON)
+    poison(node, CONTEXTS["alone"]("kill"))
+
+    def killed(times):
+        if not node.alive():
+            node.expect_exit(-signal.SIGKILL)
+            if remedy == "retry" and "kills=1" in node.log.read_text():
+                node.args["fault.poison"] = "no"  # The next kill was the last.
+            node.start(wait=False)
+        elif node.status().get("stuck_at") and f"kills={times}" not in node.log.read_text():
+            node.kill()  # A restart cuts the back-off short.
+            node.start(wait=False)
+        return f"killed {times} times. It tries again by itself in" in node.status().get("write_fault", "")
+    if remedy == "retry":
+        wait_until("it has the key", lambda: not killed(2) and node.ask("GET", "poison:kill") == b"alone")
+        assert "restarting to retry the record" in node.log.read_text()
+    else:
+        wait_until("the back-off is long", lambda: killed(7))
+        assert "Retry it first" in ctl("recover", node=node).stderr
+        succeeded(ctl("recover", "--yes", "--skip-poison", stuck_at(node), node=node))
+        wait_skipped([node], 1)
 
 
 def test_a_second_skip_bans_a_script_until_an_operator_lifts_the_ban(start_node):
@@ -251,29 +379,28 @@ def test_an_acknowledged_record_is_not_skipped_without_consent(start_node):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_the_guide_skips_a_record_that_exhausts_memory(tmp_path, size):
+def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
     conf = Page(OPERATIONS.read_text()).conf
     alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
     machines = Machines(tmp_path, conf if size == 3 else alone)
     for machine in range(1, size + 1):
+        machines.environment[machine] = "--fault.poison no"
         machines.start(machine)
     nodes = list(machines.servers.values())
     wait_until("the cluster takes writes", lambda: nodes[0].ask("SET", "kept", "yes") == "OK")
-    poison(nodes[0], CONTEXTS["alone"]("kill"))
-
-    def supervise():
-        for machine, node in machines.servers.items():
-            if not node.alive():
-                node.expect_exit(-signal.SIGKILL)
-                machines.start(machine)
-        positions = {node.status().get("stuck_at") for node in nodes}
-        return all(positions) and positions
-    (position,) = wait_until("all nodes are stuck", supervise)
+    ok(nodes[0].command("SET", "poison:segfault", 1))
+    wait_until("all nodes have applied it", lambda: all(node.ask("GET", "poison:segfault") == b"1" for node in nodes))
+    machines.environment.clear()
+    for node in nodes:
+        node.kill()
+    for machine in machines.servers:
+        machines.start(machine)
+    (position,) = {stuck_at(node) for node in nodes}
     for section, machine, command, shown in Page(GUIDE.read_text()).steps:
         follow(machines, section, machine, command.replace("INDEX:RECORD", position),
                [line.replace("INDEX:RECORD", position) for line in shown])
     wait_skipped(nodes, 0)
-    assert nodes[0].command("MGET", "kept", "poison:kill") == [b"yes", None]
+    assert nodes[0].command("MGET", "kept", "poison:segfault") == [b"yes", None]
 
 
 @pytest.mark.slow
