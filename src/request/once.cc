@@ -11,6 +11,7 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/once_call.h"
 #include "commands/core/spec.h"
+#include "commands/scripting/runaways.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"
@@ -131,10 +132,10 @@ void RunOnce(Context& ctx) {
   const std::optional<InnerCall> inner = FindLoggedInner(ctx.args);
   if (!inner) return ctx.reply.Error(kSyntaxError);
 
-  // Store no receipt for NOSCRIPT, because the client will load the script and retry with the same
-  // receipt key.
+  // Store no receipt for NOSCRIPT or BUSY, because the client will retry with the same receipt key.
   const bool runs = inner->args[0] != kLoggedScript ||
-                    !NamesMissingScript(inner->args[1], ctx.keyspace.scripts());
+                    (!NamesMissingScript(inner->args[1], ctx.keyspace.scripts()) &&
+                     !FollowsRunaways(ctx.keyspace.records(), ctx.db.access()));
   // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.
   std::string& replies = ctx.reply.buffer();
   const size_t begin = replies.size();

@@ -14,6 +14,7 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/lua/interpreter.h"
+#include "commands/scripting/runaways.h"
 #include "commands/scripting/script_host.h"
 #include "keyspace/write_checksum.h"
 
@@ -253,6 +254,8 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
                                                     .repeats_program = repeats},
                                                    host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
+  if (applied && result.stop == lua::Stop::kBudget)
+    NoteRunaway(ctx.keyspace.records(), ctx.db.access());
   budget.set_work_left(limit - result.work - result.setup_work - CopyWork(program.text.size()));
   if (result.compiled && !target.replicated && target.script != nullptr) {
     ctx.keyspace.scripts().Remember(target.script);
@@ -288,6 +291,8 @@ void RunScript(Context& ctx) {
     return ctx.reply.Error(count_error);
   }
   if (target.program == nullptr) return ctx.reply.Error(target.error);
+  if (applied && FollowsRunaways(ctx.keyspace.records(), ctx.db.access()))
+    return ctx.reply.Error(kAfterRunaways);
 
   const bool declared = (target.flags & lua::kUndeclared) == 0;
   const bool no_writes = (target.flags & lua::kNoWrites) != 0;

@@ -1,0 +1,40 @@
+#include "commands/scripting/runaways.h"
+
+#include <cstdint>
+#include <string>
+#include <utility>
+
+#include "base/coding.h"
+#include "keyspace/feature_level.h"
+#include "keyspace/records.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr uint64_t kRunawaysPerEntryMax = 3;
+constexpr std::string_view kRunawaysRecord = "script-runaways";
+
+uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
+  const keyspace::Records::Text text = records.Find(kRunawaysRecord);
+  if (text == nullptr) return 0;
+  std::string_view in = *text;
+  uint64_t index = 0;
+  uint64_t count = 0;
+  return GetFixed(&in, &index) && GetFixed(&in, &count) && index == log_index ? count : 0;
+}
+
+}  // namespace
+
+void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access) {
+  if (access.feature_level < keyspace::kCheckedBoundsLevel) return;
+  std::string text;
+  PutFixed(&text, access.log_index);
+  PutFixed(&text, CountRunaways(records, access.log_index) + 1);
+  records.Set(kRunawaysRecord, std::move(text));
+}
+
+bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access) {
+  return CountRunaways(records, access.log_index) >= kRunawaysPerEntryMax;
+}
+
+}  // namespace kiwi::commands
