@@ -132,7 +132,7 @@ def check_status(node, name):
     assert re.search(rf"^{KINDS[name][0]}: {name} on node.*\n  remedy: {re.escape(held[name]['remedy'])}$",
                      text.stdout, re.M), text
     report = json.loads(as_json.stdout)
-    assert any(each["name"] == name and str(node.id) in each["nodes"] for each in report["conditions"])
+    assert any(each["name"] == name and str(node.id) in each["nodes"] for each in report.get("conditions", []))
     assert text.returncode == as_json.returncode == {"healthy": 0, "degraded": 3, "down": 1}[report["health"]]
     if health == UNAVAILABLE and status["role"] == "leader":
         assert report["health"] == "down"
