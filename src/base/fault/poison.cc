@@ -30,8 +30,8 @@ namespace {
 
 void LeakUntilKilled() {
   for (int megabytes = 0; megabytes < 256; ++megabytes) {
-    (void)mmap(nullptr, 1 << 20, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE,
-               -1, 0);
+    constexpr int kFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE;
+    if (mmap(nullptr, 1 << 20, PROT_READ | PROT_WRITE, kFlags, -1, 0) == MAP_FAILED) break;
     std::this_thread::sleep_for(std::chrono::milliseconds(4));
   }
   raise(SIGKILL);
