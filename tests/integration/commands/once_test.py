@@ -3,6 +3,7 @@ import hashlib
 
 import pytest
 
+from matrix.meters import has_jemalloc
 from testing import redis_diff
 from testing.cluster import wait_equal
 from testing.replication import differences, follow
@@ -120,8 +121,9 @@ def test_only_the_node_of_the_client_builds_a_large_reply(cluster):
     for size in range((64 << 10) - 12, (64 << 10) - 8):
         client.pipeline([("SET", "k", "x" * size), once(f"edge{size}", "GETDEL", "k")])
     wait_equal(cluster.servers)
-    for follower, peak in zip(cluster.followers(), peaks):
-        assert follower.peak_bytes() < peak + (40 << 20)
+    if has_jemalloc(client):  # A sanitizer retains freed memory, so its peak is the sum of all allocations.
+        for follower, peak in zip(cluster.followers(), peaks):
+            assert follower.peak_bytes() < peak + (40 << 20)
 
 
 def test_repeated_values_in_a_reply_count_as_growth(client):
