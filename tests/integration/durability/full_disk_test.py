@@ -304,8 +304,15 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
     node.stop()
     node.disk.fill(leave=6 << 20)  # The log has room, and the reserve has not.
     node.start()
-    wait_until("it hands over because of its disk",
-               lambda: cluster.leader().ask("RAFT.TRANSFER_LEADER", node.id) and "disk=full" in node.log_tail(100))
+
+    def has_handed_over():
+        # A node that gets the lead back keeps it for a while, so stop offering it after the first handover.
+        leader = cluster.leader()
+        if "disk=full" in node.log_tail(100):
+            return True
+        leader.ask("RAFT.TRANSFER_LEADER", node.id)
+        return False
+    wait_until("it hands over because of its disk", has_handed_over, pause=0.1)
     wait_until("another leads", lambda: cluster.leader() is not node)
 
 
