@@ -99,7 +99,7 @@ def test_level_1_stops_a_script_at_the_same_write_as_version_0_9(start_node):
         assert "exceeded the limit" in node.command("EVAL", script, 0)
         return int(node.command("GET", "rounds"))
     assert rounds(2) < 2601
-    # Long strings hash with the cluster's random seed. In about one cluster of twelve, one of them shares a bucket with
-    # a string of the loop, which costs a little more, as it did in 0.9.
+    # The price of a string depends on its bucket, and so on the cluster's random hash seed. About one cluster in twelve
+    # stops a little earlier, with version 0.9 too.
     counts = (rounds(1) for _ in range(10))
     assert next(count for count in counts if count >= 2601) == 2601
