@@ -103,6 +103,12 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   });
   applier_->SetForwarded(node.core.id, &node_->proposer());
   if (!disk_->log_on_disk()) return;
+  // The disk must keep enough space for the next checkpoint, and for the log's growth until then.
+  node_->persister().SetRoomCheck([this] {
+    const Result<storage::DiskSpace> space = storage::DiskSpaceOf(disk_->log_path());
+    return space.ok() &&
+           space->free_bytes >= keyspace_->memory_bytes() + node_->checkpoints().log_bytes_max();
+  });
   reserve_ = std::make_unique<datadir::DiskReserve>(
       disk_->log_path(), datadir::ReserveBytesOf(options), log, &node_->checkpoints());
   // On a full disk, the node starts with its log marked as failed. ResumeLog then retries, as after

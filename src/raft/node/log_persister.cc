@@ -23,6 +23,7 @@ constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
 constexpr int64_t kRepairWaitNs = 3'000'000'000;
 // A compaction that takes this long logs a warning, because it blocks writes.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
+constexpr int64_t kHoldLogIntervalMs = 10'000;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
 // Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still
@@ -90,6 +91,7 @@ void LogPersister::Run() {
     if (NsSince(turn_begin) >= kTurnNs) {
       turn_begin = Ticks::Now();
       parts_.applier->LookForDueWork();
+      ReviewExcess();
       if (const Status status = check_storage_(); !status.ok()) driver.SetStorageStatus(status);
     }
     const int64_t now_ns = parts_.clock->MonotonicNs();
@@ -150,6 +152,7 @@ bool LogPersister::Write(LogWork work, bool sync) {
     MutexLock lock(mu_);
     compact_to_.reset();
     compaction_due_ = false;
+    excess_bytes_ = 0;
   }
   const Status status = work.persists() ? parts_.writer->Write(work, sync) : Status();
   if (status.ok()) {
@@ -167,8 +170,9 @@ void LogPersister::OnPersisted(LogWork work) {
     if (IsTraced(entry)) [[unlikely]]
       LogTraced(entry, "entry written to the log");
   }
+  appended_bytes_.store(appended_bytes() + work.entry_bytes(), std::memory_order_relaxed);
   parts_.driver->OnPersisted(std::move(work));
-  parts_.checkpoints->NoteLogSize(parts_.log->SizeBytes());
+  NoteLogSize();
   if (parts_.checkpoints->log_full() && !parts_.checkpoints->failed())
     parts_.applier->RequestCheckpoint(MayBlock::kNo);
 }
@@ -222,20 +226,73 @@ LogIndex LogPersister::ArchiverHold() const {
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
 }
 
-// Returns the highest index that neither a connected peer nor the archiver still needs, or kNoLimit
-// if the log is too large to keep entries for them. Sending entries to a peer is cheaper than
-// sending a snapshot, and a gap in the archive would lose data.
-LogIndex LogPersister::LastUnwantedIndex() const {
-  if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
-  LogIndex last = ArchiverHold();
-  if (peers_ == nullptr) return last;
-  last = std::min(last, peers_->WantedLogEnd());
-  parts_.driver->Inspect([&last](const Core& core, const Membership&) {
+void LogPersister::NoteLogSize() {
+  const uint64_t bytes = parts_.log->SizeBytes();
+  parts_.checkpoints->NoteLogSize(bytes - std::min(bytes, excess_bytes_.load()));
+}
+
+std::vector<LogPersister::Hold> LogPersister::FindHolds() const {
+  const uint64_t limit = parts_.checkpoints->log_bytes_max();
+  const LogIndex base = parts_.log->FirstIndex() - 1;
+  const auto in_log = [base](LogIndex index) { return index != 0 && index >= base; };
+  std::vector<Hold> holds = {{ArchiverHold(), limit / 2}};
+  if (peers_ == nullptr) return holds;
+
+  const uint64_t for_member = limit / 2 + (has_room_() ? std::min(limit, kNoLimit / 2) : 0);
+  const auto hold = [&](LogIndex index) {
+    if (in_log(index)) holds.push_back({index, for_member});
+  };
+  hold(peers_->WantedLogEnd());
+  parts_.driver->Inspect([&](const Core& core, const Membership&) {
     for (const Core::PeerProgress& peer : core.GetProgress()) {
-      if (peer.recently_active && peer.match > 0) last = std::min(last, peer.match);
+      if (!peer.recently_active) continue;
+      // `match` is outdated from the start of a snapshot until the peer has acknowledged it.
+      hold(in_log(peer.match) ? peer.match : std::max(peer.pending_snapshot, peer.next - 1));
     }
   });
-  return last;
+  std::ranges::sort(holds, {}, &Hold::index);
+  return holds;
+}
+
+Status LogPersister::RemoveUnheld(LogIndex checkpoint) {
+  Storage& log = *parts_.log;
+  const auto remove = [&log](LogIndex last) {
+    return last >= log.FirstIndex() ? log.Compact(last) : Status();
+  };
+  excess_bytes_ = 0;
+  for (const Hold& hold : FindHolds()) {
+    if (hold.index >= checkpoint) break;
+    KIWI_RETURN_IF_ERROR(remove(hold.index));
+    const uint64_t bytes = log.SizeBytes();
+    if (bytes <= hold.log_bytes_max) {
+      excess_bytes_ = bytes - std::min(bytes, parts_.checkpoints->log_bytes_max() / 2);
+      return {};
+    }
+    static LogLimiter limiter(kHoldLogIntervalMs);
+    if (!limiter.Due()) continue;
+    KIWI_LOG(kWarn,
+             "dropping entries that a member or the archiver still needs, because it is too far "
+             "behind; see raft.log-max-bytes index={} bytes={} bytes_max={}",
+             hold.index, bytes, hold.log_bytes_max);
+  }
+  return remove(checkpoint);
+}
+
+void LogPersister::ReviewExcess() {
+  if (excess_bytes_.load() == 0) return;
+  const Result<SnapshotMeta> checkpoint = parts_.log->GetSnapshot();
+  if (!checkpoint.ok()) return;
+  bool needed = false;
+  parts_.driver->Inspect([&](const Core& core, const Membership&) {
+    needed = std::ranges::any_of(core.GetProgress(), [&](const Core::PeerProgress& peer) {
+      return peer.recently_active && peer.match < checkpoint->index;
+    });
+  });
+  if (needed && has_room_()) return;
+  MutexLock lock(mu_);
+  if (!compact_to_) compact_to_ = *checkpoint;
+  keeps_log_ = false;
+  compaction_due_ = true;
 }
 
 void LogPersister::Compact() {
@@ -260,8 +317,7 @@ void LogPersister::Compact() {
     status = last.status();
     if (last.ok()) to = last->index;
   }
-  to = std::min(to, LastUnwantedIndex());
-  if (status.ok() && !keeps_log && to >= log.FirstIndex()) status = log.Compact(to);
+  if (status.ok() && !keeps_log) status = RemoveUnheld(to);
   if (const int64_t ns = NsSince(begin); ns >= kLongCompactionNs)
     KIWI_LOG(kWarn, "writes waited for a slow compaction of the Raft log ms={}", ns / 1'000'000);
   if (!status.ok())
@@ -272,7 +328,7 @@ void LogPersister::Compact() {
     if (!compact_to_) compact_to_ = meta;
     compaction_due_ = true;
   }
-  parts_.checkpoints->NoteLogSize(log.SizeBytes());
+  NoteLogSize();
 }
 
 // --- Recovery ---
@@ -292,7 +348,7 @@ Status LogPersister::RepairLog(FunctionRef<Status()> repair) {
     return {StatusCode::kBusy, "a write to the Raft log does not finish"};
   }
   const Status status = repair();
-  parts_.checkpoints->NoteLogSize(parts_.log->SizeBytes());
+  NoteLogSize();
   parts_.writer->Release();
   parts_.writer->Wake();
   KIWI_RETURN_IF_ERROR(status);

@@ -4,6 +4,12 @@
 // One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread
 // takes ownership for a few writes. Otherwise the log thread writes. The log thread also runs the
 // periodic syncs and the recovery.
+//
+// Compaction keeps the entries that a connected member or the archiver still needs, because sending
+// entries is cheaper than sending a snapshot, and a gap in the archive would lose data. Such a hold
+// ends once it leaves the log at more than half of its size limit. A member's hold may exceed that
+// by another whole limit while the disk has room, so that it outlasts the transfer and the check of
+// a snapshot. This excess does not count towards the limit, so a slow member never delays writes.
 #pragma once
 
 #include <algorithm>
@@ -14,6 +20,7 @@
 #include <optional>
 #include <thread>
 #include <utility>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/function_ref.h"
@@ -93,6 +100,9 @@ class LogPersister {
   // Sets a storage health check, which runs a few times a second and may touch the disk. A failed
   // check is treated like a failed log write. Call before Start.
   void SetStorageCheck(std::function<Status()> check) { check_storage_ = std::move(check); }
+  // Sets a function that returns true while the disk has room for a log beyond its size limit. It
+  // may touch the disk. Without it, there is never room. Call before Start.
+  void SetRoomCheck(std::function<bool()> check) { has_room_ = std::move(check); }
   // Starts the log thread. `peers` may be null, and must otherwise outlive the thread.
   Status Start(const Peers* peers);
   // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
@@ -127,6 +137,9 @@ class LogPersister {
   // or its next entry is already compacted.
   LogIndex ArchiverHold() const;
 
+  // Returns the total size of the entries that this process has written.
+  uint64_t appended_bytes() const { return appended_bytes_.load(std::memory_order_relaxed); }
+
   // Takes ownership of the log, and runs `repair` on this thread. Afterwards waits until a failed
   // log accepts writes again. Returns the error of `repair`, or kBusy if either wait takes more
   // than a few seconds.
@@ -134,6 +147,11 @@ class LogPersister {
 
  private:
   enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
+  // A reader needs the entries after `index`, which are kept up to a log of `log_bytes_max`.
+  struct Hold {
+    LogIndex index = 0;
+    uint64_t log_bytes_max = 0;
+  };
 
   void Run();
   // Writes until no work is left, or until the limit for this kind of `owner` is reached. The
@@ -144,13 +162,22 @@ class LogPersister {
   bool Write(LogWork work, bool sync) KIWI_EXCLUDES(mu_);
   void OnPersisted(LogWork work);
   void DelayForGroupCommit();
-  LogIndex LastUnwantedIndex() const;
+  // Tells the checkpoint scheduler the size of the log without excess_bytes_.
+  void NoteLogSize();
+  // Returns the holds that the log can still serve, by ascending index.
+  std::vector<Hold> FindHolds() const;
+  // Removes the entries up to `checkpoint` that are not held. The caller must own the log.
+  Status RemoveUnheld(LogIndex checkpoint);
+  // Makes a compaction due if the log has an excess that no member needs, or that the disk cannot
+  // afford. The next checkpoint may be far off.
+  void ReviewExcess() KIWI_EXCLUDES(mu_);
   void Recover();
 
   const NodeOptions& options_;
   const Parts parts_;
   const Peers* peers_ = nullptr;
   std::function<Status()> check_storage_ = [] { return Status(); };
+  std::function<bool()> has_room_ = [] { return false; };
   GroupCommitDelay group_commit_delay_;
   std::thread thread_;
 
@@ -161,6 +188,9 @@ class LogPersister {
   std::atomic<bool> repair_waits_{false};  // Makes the owner release the log for RepairLog.
 
   std::atomic<LogIndex> archived_{0};
+  // Only the log's owner changes these two.
+  std::atomic<uint64_t> appended_bytes_{0};
+  std::atomic<uint64_t> excess_bytes_{0};  // kept for a member, beyond half of the size limit
 
   Mutex mu_;
   std::optional<SnapshotMeta> compact_to_ KIWI_GUARDED_BY(mu_);

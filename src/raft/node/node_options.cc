@@ -42,7 +42,8 @@ config::Rows NodeRows(NodeOptions& o) {
             "Maximum size of the log, at least two entries and four times the growth that triggers "
             "a checkpoint. Writes slow down if a checkpoint would not finish before that size. "
             "They are refused at that size if checkpoints fail, because only a checkpoint shortens "
-            "the log."),
+            "the log. While a member catches up, the log may reach twice that size if the disk has "
+            "room."),
       Bytes("raft.max-entry-bytes", &o.max_entry_bytes, kFromField, 4096, kBatchBytesMax, 0,
             "Maximum size of an entry that combines several commands. A larger command gets an "
             "entry of its own.")
