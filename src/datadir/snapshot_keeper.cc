@@ -3,6 +3,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include "base/function_ref.h"
 #include "base/log.h"
 #include "keyspace/checkpoint_loader.h"
 
@@ -53,10 +54,11 @@ class BackupReader final : public Reader {
 
 // Reads the checkpoint back and decodes every key, but holds only a small part in memory at a time.
 Status CheckLoads(const storage::Files& files, const keyspace::KeyspaceOptions& options,
-                  const std::atomic<bool>& cancelled) {
+                  const std::atomic<bool>& cancelled, FunctionRef<void()> progressed) {
   KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(files));
   keyspace::Keyspace part(options);
-  return keyspace::CheckpointLoader(&part, file.get()).LoadInParts([&cancelled] {
+  return keyspace::CheckpointLoader(&part, file.get()).LoadInParts([&cancelled, progressed] {
+    progressed();
     return cancelled.load() ? Status(StatusCode::kAborted, "the server is shutting down")
                             : Status();
   });
@@ -89,10 +91,10 @@ class SnapshotKeeper::Stage final : public raft::SnapshotStage {
   bool complete() const override { return copy_.complete(); }
   const std::string& state_dir() const override { return store_->name(); }
 
-  Status Finish() override {
+  Status Finish(FunctionRef<void()> progressed) override {
     KIWI_RETURN_IF_ERROR(copy_.Finish());
     KIWI_RETURN_IF_ERROR(
-        CheckLoads(store_->files(), keeper_.options_.keyspace, keeper_.cancelled_));
+        CheckLoads(store_->files(), keeper_.options_.keyspace, keeper_.cancelled_, progressed));
     finished_ = true;
     return {};
   }

@@ -389,7 +389,9 @@ config::Rows MemberRows(MemberOptions& o) {
            "Zone that INFO and HELLO report, for clients that prefer to read from a node in their "
            "own zone."),
       Bytes("raft.snapshot-bytes-per-second", &o.snapshot_bytes_per_second, "64mb", 0, kUnbounded,
-            kMutable, "Maximum rate at which snapshots are sent to other nodes; 0: no limit."),
+            kMutable,
+            "Rate at which snapshots are sent to other nodes; 0: no limit. A snapshot goes faster "
+            "if necessary to stay at twice the rate at which the log grows."),
       Int("raft.checksum-interval-ms", &o.checksum_interval_ms, "1000", 0, 3'600'000, kMutable,
           "Milliseconds after a write until the leader adds its checksum to the Raft log, so that "
           "all nodes compare it with their own. 0: never; nodes then compare checksums only while "

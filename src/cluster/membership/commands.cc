@@ -72,7 +72,8 @@ Entries EntriesOf(const SnapshotReport& snapshot) {
           {"direction", snapshot.sending ? "sending" : "receiving"},
           {"bytes_done", snapshot.bytes_done},
           {"bytes_estimated", snapshot.bytes_estimated},
-          {"started_unix_ms", snapshot.started_unix_ms}};
+          {"started_unix_ms", snapshot.started_unix_ms},
+          {"progressed_unix_ms", snapshot.progressed_unix_ms}};
 }
 
 Entries EntriesOf(const std::vector<metrics::Field>& fields) {

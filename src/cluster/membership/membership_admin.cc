@@ -57,7 +57,8 @@ ClusterReport MembershipAdmin::Report(bool tls) {
          .sending = snapshot.direction == raft::SnapshotProgress::Direction::kSending,
          .bytes_done = snapshot.bytes_done,
          .bytes_estimated = snapshot.estimated_bytes,
-         .started_unix_ms = snapshot.started_unix_ms});
+         .started_unix_ms = snapshot.started_unix_ms,
+         .progressed_unix_ms = snapshot.progressed_unix_ms});
   }
   return report;
 }

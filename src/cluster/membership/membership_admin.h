@@ -38,6 +38,7 @@ struct SnapshotReport {
   uint64_t bytes_done = 0;
   uint64_t bytes_estimated = 0;
   int64_t started_unix_ms = 0;
+  int64_t progressed_unix_ms = 0;
 };
 
 struct ClusterReport {

@@ -184,6 +184,8 @@ void PeerRouter::ReportSnapshot(raft::NodeId peer, bool success) {
 
 raft::LogIndex PeerRouter::FirstIndex() { return parts_.log->FirstIndex(); }
 
+uint64_t PeerRouter::AppendedBytes() { return parts_.node->persister().appended_bytes(); }
+
 Status PeerRouter::SnapshotStaged(raft::Message message,
                                   std::unique_ptr<raft::SnapshotStage> stage) {
   return parts_.node->driver().OfferSnapshot(std::move(message), std::move(stage));

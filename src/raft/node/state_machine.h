@@ -10,6 +10,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "base/thread.h"
 #include "raft/core/types.h"
@@ -67,8 +68,9 @@ class SnapshotStage {
   virtual bool complete() const = 0;
   // Makes the snapshot durable and checks that it would load, while the current state stays in use.
   // This needs little memory but takes about as long as a restart, so call it on a thread that may
-  // block. On an error the snapshot cannot be used, and the current state is unchanged.
-  virtual Status Finish() = 0;
+  // block. Calls `progressed` on that thread after each part of the work. On an error the snapshot
+  // cannot be used, and the current state is unchanged.
+  virtual Status Finish(FunctionRef<void()> progressed) = 0;
   // Returns LogBatch::state_dir for the batch that records the snapshot. It is valid after Finish.
   virtual const std::string& state_dir() const = 0;
   // Makes the destructor remove the snapshot's files. Call after Finish if the log will never refer

@@ -80,11 +80,14 @@ class SnapshotSender {
     // time to send Begin; in the other phases, the time at which an ack is overdue (in kStreaming,
     // only while chunks are unacknowledged).
     int64_t due_ms = 0;
-    int64_t backoff_ms = 0;     // length of the pause after the last failure
-    int64_t not_before_ms = 0;  // the time at which the current backoff ends
-    bool progressed = false;    // a chunk was accepted in this attempt
-    int again = 0;              // consecutive kAgain acks for the same position
+    int64_t backoff_ms = 0;         // length of the pause after the last failure
+    int64_t not_before_ms = 0;      // the time at which the current backoff ends
+    int64_t failed_ms = 0;          // the time of the last failure
+    bool progressed = false;        // a chunk was accepted in this attempt
+    int again = 0;                  // consecutive kAgain acks for the same position
+    uint64_t appended_at_open = 0;  // SnapshotHost::AppendedBytes when `reader` was opened
     int64_t started_unix_ms = 0;
+    int64_t progressed_unix_ms = 0;
   };
   using Peers = std::map<NodeId, Outgoing>;
 
@@ -92,6 +95,8 @@ class SnapshotSender {
   static bool Active(const Outgoing& out) { return out.phase != Phase::kKept; }
   Status Open(Outgoing* out);
   void SendBegin(NodeId peer, Outgoing* out);
+  // Returns true if the transfer must ignore the rate limit to stay ahead of the log's growth.
+  bool FallsBehindLog(const Outgoing& out) const;
   // Returns true if a chunk was sent. Otherwise, the caller should retry after *wait_ms.
   bool SendChunk(NodeId peer, Outgoing* out, int64_t* wait_ms);
   bool Advance(NodeId peer, Outgoing* out, int64_t* wait_ms);
@@ -119,6 +124,14 @@ namespace {
 // Polling interval while the transport's send queue is full, because the transport does not signal
 // free space.
 constexpr int64_t kLanePollMs = 2;
+// A transfer sends at least this many bytes for each byte by which the log grows, if the link
+// allows. The receiver then lacks a log of at most half the snapshot's size.
+constexpr uint64_t kSnapshotBytesPerLogByte = 2;
+// An interrupted transfer holds the log for this long, so that it can resume when the core asks
+// again, after the peer's next heartbeat response.
+constexpr int64_t kRetryGraceMs = 3000;
+// Minimum time between two reports of a receiver that is checking a snapshot.
+constexpr int64_t kCheckReportIntervalMs = 250;
 
 int64_t Sooner(int64_t a, int64_t b) {
   if (a == SnapshotSender::kForever) return b;
@@ -164,7 +177,8 @@ Status SnapshotSender::Open(Outgoing* out) {
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
-  out->started_unix_ms = clock_->WallMs();
+  out->appended_at_open = host_->AppendedBytes();
+  out->started_unix_ms = out->progressed_unix_ms = clock_->WallMs();
   out->acked = 0;
   return {};
 }
@@ -189,14 +203,19 @@ void SnapshotSender::SendBegin(NodeId peer, Outgoing* out) {
            out->message.snapshot.index, size);
 }
 
+bool SnapshotSender::FallsBehindLog(const Outgoing& out) const {
+  return out.next < kSnapshotBytesPerLogByte * (host_->AppendedBytes() - out.appended_at_open);
+}
+
 bool SnapshotSender::SendChunk(NodeId peer, Outgoing* out, int64_t* wait_ms) {
   const int64_t now_ms = NowMs();
   *wait_ms = out->in_flight.empty() ? kLanePollMs : out->due_ms - now_ms;
   if (out->at_end || out->in_flight.size() >= static_cast<size_t>(options_.window_chunks)) {
     return false;
   }
-  if (const int64_t limited = limiter_.WaitMs(clock_->MonotonicNs()); limited > 0) {
-    *wait_ms = limited;
+  const int64_t limited_ms = limiter_.WaitMs(clock_->MonotonicNs());
+  if (limited_ms > 0 && !FallsBehindLog(*out)) {
+    *wait_ms = limited_ms;
     return false;
   }
   if (wire_->Unsent(peer, kSnapshotRequestKind) >= options_.unsent_max_bytes) {
@@ -223,7 +242,7 @@ bool SnapshotSender::SendChunk(NodeId peer, Outgoing* out, int64_t* wait_ms) {
     Failed(peer, out, sent, Keep::kReader);
     return false;
   }
-  limiter_.Spend(chunk->size());
+  if (limited_ms == 0) limiter_.Spend(chunk->size());
   if (out->in_flight.empty()) out->due_ms = now_ms + options_.ack_timeout_ms;
   out->next += chunk->size();
   out->in_flight.push_back(out->next);
@@ -338,6 +357,7 @@ void SnapshotSender::Accepted(NodeId peer, Outgoing* out, uint64_t position) {
   out->acked = position;
   out->again = 0;
   out->progressed = true;
+  out->progressed_unix_ms = clock_->WallMs();
   if (out->at_end && out->in_flight.empty()) AwaitDone(out);
 }
 
@@ -355,11 +375,11 @@ void SnapshotSender::Again(NodeId peer, Outgoing* out, uint64_t position) {
 }
 
 void SnapshotSender::AwaitDone(Outgoing* out) {
-  if (out->phase == Phase::kFinishing) return;
   out->phase = Phase::kFinishing;
   out->acked = out->next;
   out->in_flight.clear();
   out->due_ms = NowMs() + options_.finish_timeout_ms;
+  out->progressed_unix_ms = clock_->WallMs();
 }
 
 void SnapshotSender::OnBroken(NodeId peer, const Status& why) {
@@ -387,6 +407,7 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   if (std::exchange(out->progressed, false) && keep == Keep::kReader) out->backoff_ms = 0;
   out->backoff_ms =
       std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);
+  out->failed_ms = now_ms;
   out->not_before_ms = now_ms + out->backoff_ms;
   out->phase = Phase::kKept;
   out->due_ms = now_ms + options_.resume_ms;
@@ -398,7 +419,8 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
 LogIndex SnapshotSender::LowestServedIndex() const {
   LogIndex lowest = std::numeric_limits<LogIndex>::max();
   for (const auto& [peer, out] : peers_) {
-    if (Active(out) && out.reader) lowest = std::min(lowest, out.reader->meta().index);
+    const bool served = Active(out) || NowMs() < out.failed_ms + kRetryGraceMs;
+    if (served && out.reader) lowest = std::min(lowest, out.reader->meta().index);
   }
   return lowest;
 }
@@ -407,7 +429,8 @@ void SnapshotSender::AppendProgress(std::vector<SnapshotProgress>* progress) con
   for (const auto& [peer, out] : peers_) {
     if (!Active(out) || !out.reader) continue;
     progress->push_back({peer, SnapshotProgress::Direction::kSending, out.acked,
-                         out.reader->estimated_bytes(), out.started_unix_ms});
+                         out.reader->estimated_bytes(), out.started_unix_ms,
+                         out.progressed_unix_ms});
   }
 }
 
@@ -449,6 +472,7 @@ class SnapshotReceiver {
     int damaged = 0;           // consecutive damaged chunks
     int64_t heard_ms = 0;
     int64_t started_unix_ms = 0;
+    int64_t progressed_unix_ms = 0;
   };
 
   int64_t NowMs() const { return clock_->MonotonicNs() / 1'000'000; }
@@ -542,7 +566,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
       return;
     }
     incoming_.stage = *std::move(stage);
-    incoming_.started_unix_ms = clock_->WallMs();
+    incoming_.started_unix_ms = incoming_.progressed_unix_ms = clock_->WallMs();
   }
   incoming_.from = from;
   incoming_.stream = request.stream;
@@ -583,6 +607,7 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
   }
   incoming_.asked_again = false;
   incoming_.damaged = 0;
+  incoming_.progressed_unix_ms = clock_->WallMs();
   if (before == 0) {
     if (const Status s = CheckFirst(); !s.ok()) {
       Fail(s);
@@ -616,7 +641,12 @@ void SnapshotReceiver::Finish() {
   Answer(SnapshotAckState::kFinishing);
   KIWI_LOG(kInfo, "snapshot arrived, checking it peer={} index={} bytes={}", incoming_.from,
            incoming_.message.snapshot.index, incoming_.stage->position());
-  Status status = incoming_.stage->Finish();
+  int64_t reported_ms = NowMs();
+  Status status = incoming_.stage->Finish([&] {
+    if (NowMs() - reported_ms < kCheckReportIntervalMs) return;
+    reported_ms = NowMs();
+    Answer(SnapshotAckState::kFinishing);
+  });
   if (status.ok()) {
     status = host_->SnapshotStaged(incoming_.message, std::move(incoming_.stage));
   }
@@ -682,7 +712,7 @@ void SnapshotReceiver::AppendProgress(std::vector<SnapshotProgress>* progress) c
   if (!incoming_.stage) return;
   progress->push_back({incoming_.from, SnapshotProgress::Direction::kReceiving,
                        incoming_.stage->position(), incoming_.estimated_bytes,
-                       incoming_.started_unix_ms});
+                       incoming_.started_unix_ms, incoming_.progressed_unix_ms});
 }
 
 // --- SnapshotTransfer ---

@@ -7,13 +7,15 @@
 //                             ◄──  Ack{position}: 0, or the part that it kept of this stream
 //   Chunk{position, bytes} …  ──►  writes each chunk of the window
 //                             ◄──  Ack{position} …, or asks again for a damaged chunk
+//                             ◄──  Ack{finishing} …, while it checks the snapshot
 //                             ◄──  Ack{done}: checked, durable, and accepted by the host
 //
 // The sender sends the last durable checkpoint, which may differ from the snapshot named in the
 // core's message, and so replaces the message's metadata with SnapshotReader::meta(). That
 // checkpoint suffices, because the log is compacted only up to durable checkpoints. During a
-// transfer the node keeps the entries above LowestServedIndex(), as far as the log's size limit
-// allows. If it must drop them, the peer needs a second snapshot.
+// transfer the node keeps the entries above LowestServedIndex(), as far as its disk allows. If it
+// must drop them, the peer needs a second snapshot. So a transfer exceeds the rate limit if the log
+// would otherwise outgrow it (docs/decisions/055-checkpoint-pacing.md).
 //
 // An interrupted transfer is reported to the core as failed. Both ends keep their state for
 // resume_ms, and the next Send for the same peer continues from the receiver's position.
@@ -53,7 +55,8 @@ struct SnapshotTransferOptions {
   // No new chunk is sent while more than this many bytes are queued for the socket.
   size_t unsent_max_bytes = 1 << 20;
   int64_t ack_timeout_ms = 10'000;  // The transfer fails if an ack takes longer.
-  // Replaces ack_timeout_ms while the receiver syncs and checks the snapshot.
+  // Replaces ack_timeout_ms while the receiver syncs and checks the snapshot. A receiver reports
+  // its progress only between keys, and version 0.9 does not report it at all.
   int64_t finish_timeout_ms = 600'000;
   int64_t resume_ms = 60'000;      // how long both ends keep an interrupted transfer
   int64_t backoff_min_ms = 100;    // first pause before retrying a peer
@@ -73,6 +76,8 @@ class SnapshotHost {
   // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot
   // are compacted.
   virtual LogIndex FirstIndex() = 0;
+  // Returns the total size of the entries that this process has appended to the log.
+  virtual uint64_t AppendedBytes() = 0;
   // Passes a received snapshot to the host. SnapshotStage::Finish has succeeded, and
   // message.snapshot == stage->meta(). If the host returns ok, it must pass `message` to the core
   // before any later message from the same leader, because that leader now sends the entries after
@@ -98,6 +103,7 @@ struct SnapshotProgress {
   uint64_t bytes_done = 0;       // written by the receiver, durable or not
   uint64_t estimated_bytes = 0;  // approximate; bytes_done may exceed it
   int64_t started_unix_ms = 0;
+  int64_t progressed_unix_ms = 0;  // when the receiver last wrote or checked a part
 };
 
 class SnapshotReceiver;

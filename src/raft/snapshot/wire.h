@@ -39,7 +39,7 @@ struct SnapshotRequest {
 enum class SnapshotAckState : uint8_t {
   kAccepted = 1,   // everything before `position` is written: continue
   kAgain = 2,      // the data for `position` was damaged or out of order: send again from there
-  kFinishing = 3,  // the receiver has everything, and is checking it
+  kFinishing = 3,  // the receiver has everything, and is checking it; may be repeated
   kDone = 4,
   kRefused = 5,  // a later attempt may resume the stream
   kFailed = 6,   // this stream can never succeed

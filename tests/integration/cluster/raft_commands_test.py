@@ -51,7 +51,7 @@ def test_status_shows_a_snapshot_that_is_being_sent(start_cluster):
     receiver.start(wait=False)
     line = wait_until("the transfer begins", lambda: text_status(leader).get(f"snapshot{receiver.id}"))
     fields = dict(field.split("=") for field in line.split(","))
-    assert list(fields) == ["direction", "bytes_done", "bytes_estimated", "started_unix_ms"]
+    assert list(fields) == ["direction", "bytes_done", "bytes_estimated", "started_unix_ms", "progressed_unix_ms"]
     assert fields["direction"] == "sending" and int(fields["bytes_estimated"]) > 0
     snapshot = as_dict(wait_until("the map shows it", lambda: leader.status()["snapshots"])[0])
     assert list(snapshot) == ["peer", *fields] and (snapshot["peer"], snapshot["direction"]) == (receiver.id, "sending")

@@ -123,7 +123,7 @@ TEST_P(SnapshotKeeperTest, InstallsWhileClientsReadAndSurvivesARestart) {
   Transfer(*reader, *stage);
   EXPECT_EQ(stage->meta(), reader->meta());
   EXPECT_EQ(stage->id(), reader->id());
-  ASSERT_TRUE(stage->Finish().ok());
+  ASSERT_TRUE(stage->Finish([] {}).ok());
   EXPECT_EQ(DigestOf(*receiver), old) << "nothing changes before it is installed";
 
   std::atomic<bool> stop{false};
@@ -161,14 +161,14 @@ TEST_P(SnapshotKeeperTest, AReaderContinuesAfterItsStateIsReplaced) {
   {
     auto stage = receiver->applier().StageSnapshot().value();
     Transfer(*OpenSent(), *stage);
-    ASSERT_TRUE(stage->Finish().ok());
+    ASSERT_TRUE(stage->Finish([] {}).ok());
     ASSERT_TRUE(Record(*receiver, *stage).ok());
     ASSERT_TRUE(receiver->applier().InstallSnapshot(*stage).ok());
   }
   auto third = Open("third");
   auto stage = third->applier().StageSnapshot().value();
   Transfer(*of_old, *stage);
-  ASSERT_TRUE(stage->Finish().ok());
+  ASSERT_TRUE(stage->Finish([] {}).ok());
   ASSERT_TRUE(third->applier().InstallSnapshot(*stage).ok());
   EXPECT_EQ(DigestOf(*third), old);
 }
@@ -193,7 +193,7 @@ TEST_P(SnapshotKeeperTest, AnUnloadableSnapshotIsRefusedAndTheOldKeysStay) {
               keyspace::CheckpointFile::Open(*files, "empty").value()->Read(0, kChunkBytes).value())
           .ok());
   ASSERT_TRUE(stage->complete());
-  EXPECT_EQ(stage->Finish().code(), StatusCode::kCorruption);
+  EXPECT_EQ(stage->Finish([] {}).code(), StatusCode::kCorruption);
   EXPECT_EQ(DigestOf(*receiver), old);
 }
 
@@ -202,7 +202,7 @@ TEST_P(SnapshotKeeperTest, AShutdownDoesNotWaitForTheCheckOfASnapshot) {
   const auto stage = receiver->applier().StageSnapshot().value();
   Transfer(*OpenSent(), *stage);
   receiver->snapshots().CancelStaging();
-  EXPECT_EQ(stage->Finish().code(), StatusCode::kAborted);
+  EXPECT_EQ(stage->Finish([] {}).code(), StatusCode::kAborted);
 }
 
 TEST_P(SnapshotKeeperTest, AnAbandonedStageLeavesNoFiles) {
@@ -211,7 +211,7 @@ TEST_P(SnapshotKeeperTest, AnAbandonedStageLeavesNoFiles) {
   {
     auto stage = receiver->applier().StageSnapshot().value();
     ASSERT_TRUE(stage->Write(OpenSent()->Read(0).value()).ok());
-    EXPECT_EQ(stage->Finish().code(), StatusCode::kInvalidArgument);
+    EXPECT_EQ(stage->Finish([] {}).code(), StatusCode::kInvalidArgument);
   }
   EXPECT_EQ(DigestOf(*receiver), old);
   EXPECT_TRUE(receiver->applier().StageSnapshot().ok()) << "the next one may come";
@@ -224,7 +224,7 @@ TEST_P(SnapshotKeeperTest, AStageThatTheLogRejectsLeavesNoFiles) {
   auto receiver = Open("receiver");
   auto stage = receiver->applier().StageSnapshot().value();
   Transfer(*OpenSent(), *stage);
-  ASSERT_TRUE(stage->Finish().ok());
+  ASSERT_TRUE(stage->Finish([] {}).ok());
   if (durable()) {
     EXPECT_EQ(States("receiver").size(), 2u);
   }
@@ -278,7 +278,7 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     auto stage = receiver->applier().StageSnapshot().value();
     Transfer(*OpenSent(), *stage);
     Status status;
-    if (crash_at >= kFinished) status = stage->Finish();
+    if (crash_at >= kFinished) status = stage->Finish([] {});
     if (status.ok() && crash_at >= kRecorded) status = Record(*receiver, *stage);
     if (status.ok() && crash_at >= kInstalled) status = receiver->applier().InstallSnapshot(*stage);
     ASSERT_TRUE(status.ok()) << status.ToString();
@@ -307,7 +307,7 @@ TEST_P(SnapshotCrash, AFullDiskRefusesAStageAndKeepsNothingOfIt) {
     while (status.ok() && !stage->complete()) {
       status = stage->Write(sent->Read(stage->position()).value());
     }
-    if (status.ok()) status = stage->Finish();
+    if (status.ok()) status = stage->Finish([] {});
     EXPECT_EQ(status.code(), StatusCode::kNoSpace) << status.ToString();
   }
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"});

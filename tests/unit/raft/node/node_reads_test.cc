@@ -93,7 +93,7 @@ class Stage final : public SnapshotStage {
   uint64_t id() const override { return 7; }
   const SnapshotMeta& meta() const override { return meta_; }
   bool complete() const override { return true; }
-  Status Finish() override { return {}; }
+  Status Finish(FunctionRef<void()> /*progressed*/) override { return {}; }
   const std::string& state_dir() const override { return dir_; }
   void NotTaken() override {
     EXPECT_EQ(fate_->destroyed, 0);

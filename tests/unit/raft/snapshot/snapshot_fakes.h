@@ -74,6 +74,7 @@ class FakeMachine final : public StateMachine {
   std::atomic<int> readers{0}, stages{0};  // alive
   std::atomic<bool> writes_held{false};
   std::atomic<bool> finish_fails{false};
+  std::atomic<bool> finish_held{false};
 
   Status Apply(const Entry&, std::span<Proposal* const>, MayBlock) override { return {}; }
   bool BeginCheckpoint(const SnapshotMeta&, MayBlock) override { return true; }
@@ -140,7 +141,11 @@ class FakeMachine final : public StateMachine {
     uint64_t id() const override { return id_; }
     const SnapshotMeta& meta() const override { return meta_; }
     bool complete() const override { return complete_; }
-    Status Finish() override {
+    Status Finish(FunctionRef<void()> progressed) override {
+      while (machine_->finish_held) {
+        progressed();
+        std::this_thread::sleep_for(std::chrono::milliseconds(1));
+      }
       if (machine_->finish_fails) return {StatusCode::kCorruption, "the whole does not add up"};
       return {};
     }
@@ -159,12 +164,14 @@ class FakeMachine final : public StateMachine {
 class FakeHost final : public SnapshotHost {
  public:
   std::atomic<LogIndex> first_index{1};
+  std::atomic<uint64_t> appended_bytes{0};
 
   void ReportSnapshot(NodeId peer, bool success) override {
     MutexLock lock(mu_);
     ++reports_[{peer, success}];
   }
   LogIndex FirstIndex() override { return first_index; }
+  uint64_t AppendedBytes() override { return appended_bytes; }
   Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) override {
     EXPECT_EQ(message.snapshot, stage->meta());
     EXPECT_TRUE(stage->complete());

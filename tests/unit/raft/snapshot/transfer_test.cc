@@ -97,7 +97,11 @@ TEST_F(SnapshotTransferTest, ResumesBrokenTransfer) {
   leader->SendTo(2);
   WaitUntil([&] { return leader->host.reports(2, false) == 1; }, "the report of failure");
   WaitUntil([&] { return peer->machine.written == 40; }, "what had arrived to be written");
-  EXPECT_EQ(leader->transfer->LowestServedIndex(), kNothingServed);
+  WaitUntil([&] { return leader->transfer->progress().empty(); }, "the end of the attempt");
+  EXPECT_EQ(leader->transfer->LowestServedIndex(), 100u);
+  clock_.AdvanceMs(3000);
+  WaitUntil([&] { return leader->transfer->LowestServedIndex() == kNothingServed; },
+            "the release of the log");
 
   network_.Mend();
   leader->SendTo(2);
@@ -223,6 +227,43 @@ TEST_F(SnapshotTransferTest, ChangesRateDuringTransfer) {
   WaitUntil([&] { return peer->machine.written == 2; }, "the second, a second later");
   leader->transfer->SetRate(0);
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "all, at once");
+}
+
+TEST_F(SnapshotTransferTest, ExceedsRateToStayAheadOfLog) {
+  SnapshotTransferOptions options;
+  options.bytes_per_second = 1;
+  auto leader = Node(1, options);
+  auto peer = Node(2);
+  leader->machine.chunk_bytes = 64 << 10;
+  leader->host.appended_bytes = 1 << 30;  // Earlier growth does not count.
+  leader->SendTo(2);
+  WaitUntil([&] { return peer->machine.written == 1; }, "the first chunk");
+  leader->host.appended_bytes += 5 * (64 << 10) - 1000;
+  WaitUntil([&] { return peer->machine.written == 10; }, "twice the log's growth");
+  EXPECT_EQ(leader->machine.reads, 10);
+}
+
+TEST_F(SnapshotTransferTest, WaitsForCheckThatMakesProgress) {
+  auto leader = Node(1);
+  auto peer = Node(2);
+  peer->machine.finish_held = true;
+  leader->SendTo(2);
+  WaitUntil([&] { return peer->machine.written == 64; }, "all chunks");
+  const int64_t end_ms = clock_.WallMs() + 2 * SnapshotTransferOptions{}.finish_timeout_ms;
+  const auto progressed_ms = [&] {
+    const auto progress = leader->transfer->progress();
+    return progress.empty() ? 0 : progress[0].progressed_unix_ms;
+  };
+  // Short steps, because the receiver may not have begun its check yet.
+  const int64_t start_ms = clock_.WallMs();
+  PassTimeUntil([&] { return progressed_ms() > start_ms + 2000; }, 10, "the first reports");
+  while (clock_.WallMs() < end_ms) {
+    clock_.AdvanceMs(100'000);
+    WaitUntil([&] { return progressed_ms() == clock_.WallMs(); }, "the next report");
+  }
+  peer->machine.finish_held = false;
+  WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "the report of success");
+  EXPECT_EQ(leader->host.reports(2, false), 0);
 }
 
 TEST_F(SnapshotTransferTest, PausesWhileSocketIsBacklogged) {
