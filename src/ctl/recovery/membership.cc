@@ -4,13 +4,16 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <limits>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <set>
 #include <utility>
 
 #include "base/random.h"
 #include "config/file.h"
 #include "ctl/output.h"
+#include "ctl/progress.h"
 #include "raft/identity/admission.h"
 #include "storage/fs/filesystem.h"
 
@@ -123,13 +126,80 @@ std::string DescribeMargin(const Value& status, const Value& leaving) {
 // voters.
 constexpr int64_t kStaysLearnerNs = 2'000'000'000;
 
-Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
-                        int64_t timeout_ms) {
+// Follows a member's catch-up in the leader's RAFT.STATUS, and shows its progress.
+class CatchUpWatch {
+ public:
+  void Observe(const Value& status, const Value& member) {
+    const std::string& id = member["id"].text;
+    const std::vector<Value>& snapshots = status["snapshots"].items;
+    const auto snapshot = std::ranges::find_if(
+        snapshots, [&id](const Value& transfer) { return transfer["peer"].text == id; });
+    if (snapshot != snapshots.end()) return ObserveSnapshot(*snapshot);
+    if (member["state"].text == "replicate") return ObserveLag(id, member["lag_entries"].number());
+    if (member["connected"].text == "yes" && status["checkpoint_running"].text == "yes")
+      ObserveCheckpoint(id, status["checkpoint_index"].number());
+  }
+  // Returns the time since the last progress.
+  int64_t IdleMs() const { return NowMs() - progressed_ms_; }
+
+ private:
+  // More checkpoints or snapshots than this are no progress: the member evidently cannot use them.
+  static constexpr size_t kAttemptsMax = 3;
+
+  static int64_t NowMs() { return SystemClock().MonotonicNs() / kNsPerMs; }
+
+  void ObserveCheckpoint(const std::string& id, int64_t previous_index) {
+    checkpoints_.insert(previous_index);
+    if (checkpoints_.size() <= kAttemptsMax)
+      Progressed("the leader is writing a checkpoint for node " + id);
+  }
+
+  void ObserveSnapshot(const Value& snapshot) {
+    const auto changed = [&snapshot](const char* field, int64_t* last) {
+      return std::exchange(*last, snapshot[field].number()) != snapshot[field].number();
+    };
+    snapshots_.insert(snapshot["started_unix_ms"].number());
+    const bool received = changed("bytes_done", &bytes_done_);
+    const bool worked = changed("progressed_unix_ms", &progressed_unix_ms_);
+    if (snapshots_.size() > kAttemptsMax || (!received && !worked)) return;
+    const std::string node = "node " + snapshot["peer"].text;
+    if (!received && bytes_done_ != 0) return Progressed(node + " is checking its snapshot");
+    Progressed(node + " is receiving a snapshot", bytes_done_,
+               std::max(bytes_done_, snapshot["bytes_estimated"].number()));
+  }
+
+  void ObserveLag(const std::string& id, int64_t lag) {
+    if (lag >= least_lag_) return;
+    least_lag_ = lag;
+    Progressed(fmt::format("node {} lacks {} log entries", id, lag));
+  }
+
+  void Progressed(const std::string& text, int64_t done_bytes = 0, int64_t total_bytes = 0) {
+    progressed_ms_ = NowMs();
+    bar_.Show(text, static_cast<uint64_t>(done_bytes), static_cast<uint64_t>(total_bytes));
+  }
+
+  ProgressBar bar_;
+  int64_t progressed_ms_ = NowMs();
+  int64_t least_lag_ = std::numeric_limits<int64_t>::max();
+  std::set<int64_t> checkpoints_;  // by the index of the previous one
+  std::set<int64_t> snapshots_;    // by their start time
+  // The fields of the snapshot, as last seen.
+  int64_t progressed_unix_ms_ = 0;
+  int64_t bytes_done_ = 0;
+};
+
+// Returns the member's entry in RAFT.STATUS. Gives up after `timeout_ms` without progress.
+Result<Value> AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
+                               int64_t timeout_ms) {
   int64_t unsettled_ns = SystemClock().MonotonicNs();
-  return RetryWhileBusy(timeout_ms, [&]() -> Status {
+  CatchUpWatch watch;
+  Value replaced;
+  const auto look = [&]() -> Status {
     KIWI_ASSIGN_OR_RETURN(const Value status, cluster->Status(/*any=*/false));
     const Value* const member = FindListed(status, "id", id);
     if (member == nullptr) return {StatusCode::kNotFound, "node " + id + " was removed meanwhile"};
+    watch.Observe(status, *member);
     const int64_t now_ns = SystemClock().MonotonicNs();
     const bool is_spare =
         CountVoters(status) >= std::max(voters_before, status["replication_factor"].number()) &&
@@ -142,11 +212,14 @@ Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t v
                       "vote yet; an uninitialized node at its address replaces it automatically",
                       id)};
     }
-    Print(fmt::format("node {} is a {} at {}\n", id, (*member)["role"].text,
-                      (*member)["address"].text),
-          {{"member", JsonOfMap(*member)}});
+    replaced = *member;
     return {};
-  });
+  };
+  for (;;) {
+    Status status = RetryWhileBusy(timeout_ms - watch.IdleMs(), look);
+    if (status.ok()) return replaced;
+    if (status.code() != StatusCode::kBusy || watch.IdleMs() >= timeout_ms) return status;
+  }
 }
 
 }  // namespace
@@ -231,7 +304,11 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
   if (member == nullptr && replaced.code() == StatusCode::kInvalidArgument)
     (void)send({"RAFT.NODE", "REMOVE", id});
   KIWI_RETURN_IF_ERROR(replaced);
-  return AwaitReplacement(&cluster, id, CountVoters(before), options.timeout_ms);
+  KIWI_ASSIGN_OR_RETURN(const Value now,
+                        AwaitReplacement(&cluster, id, CountVoters(before), options.timeout_ms));
+  Print(fmt::format("node {} is a {} at {}\n", id, now["role"].text, now["address"].text),
+        {{"member", JsonOfMap(now)}});
+  return {};
 }
 
 Preview PreviewAdd(const Value& status, const std::vector<std::string>& args) {
