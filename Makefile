@@ -210,6 +210,9 @@ power: test-deps programs ## cut the power in every scenario, on a strict disk, 
 	@deps/install.sh power
 	@$(PYTEST) --soak --fail-on-skip $(if $(SEED),--seed=$(SEED)) $(if $(CUTS),--cuts=$(CUTS)) tests/power
 
+scale: test-deps programs ## follow the runbooks with gigabytes, under writes (as root; LAYOUTS="single=8192 cluster shards" ARGS=--help)
+	@$(PYTHON) -m scale.run $(LAYOUTS) $(ARGS)
+
 damage: configure-tests ## damage each kind of file in each way, on members and on a single node
 	@$(NINJA) build kiwi-server
 	@$(SOAK) tests/integration/durability/repair_test.py

@@ -1,0 +1,1 @@
+"""The runbooks with gigabytes of data. See README.md."""
