@@ -32,19 +32,21 @@ enum class Verb : uint8_t {
   kArrive,  // Delivers the request that Slip::kLate has delayed.
   kBackup,
   kCreate,
-  kJob,      // Runs create --record, which a controller may repeat.
-  kAdd,      // Adds machine b.
-  kRemove,   // Removes node b.
-  kReplace,  // Replaces node b by machine c, or by whatever has its address.
-  kRecover,  // b is a Source, and c the chosen donor.
-  kAdvice,   // Does what machine a advises.
-  kMove,     // Migrates slot b to shard c.
-  kUsers,    // Changes a password.
+  kJob,       // Runs create --record, which a controller may repeat.
+  kAdd,       // Adds machine b.
+  kRemove,    // Removes node b.
+  kReplace,   // Replaces node b by machine c, or by whatever has its address.
+  kRecover,   // b is a Source, and c the chosen donor.
+  kAdvice,    // Does what machine a advises.
+  kMove,      // Migrates slot b to shard c.
+  kUsers,     // Changes a password.
+  kShardAdd,  // Makes a shard of machine b and those that it lists.
+  kWaive,     // Runs recover --waive for the shard of machine a.
 };
-inline constexpr std::array<std::string_view, 22> kVerbs = {
-    "wipe",     "crash",   "start",   "cut",    "heal",   "damage", "power-cut", "snapshot",
-    "put-back", "clone",   "reuse",   "arrive", "backup", "create", "job",       "add",
-    "remove",   "replace", "recover", "advice", "move",   "users"};
+inline constexpr auto kVerbs = std::to_array<std::string_view>(
+    {"wipe",     "crash",   "start",   "cut",    "heal",   "damage", "power-cut", "snapshot",
+     "put-back", "clone",   "reuse",   "arrive", "backup", "create", "job",       "add",
+     "remove",   "replace", "recover", "advice", "move",   "users",  "shard-add", "waive"});
 
 // A failure at one request of a command.
 enum class Slip : uint8_t {

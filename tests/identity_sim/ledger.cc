@@ -50,7 +50,17 @@ Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan
 void NoteForgetful(State& state, shards::ShardId id) {
   if (state.layout->shard_size == 0) return;
   state.forgetful.set(id);
+  state.first_has_forgotten |= id == shards::kFirstShard;
   state.beyond_limits |= state.forgetful.count() > 1;
+}
+
+// Shard 1 may hand out an id again only if it has lost the entry that reserved it.
+void NoteNewShard(State& state, const raft::Membership& group) {
+  const bool taken = std::ranges::any_of(state.generations, [&group](const Generation& g) {
+    return g.born && g.cluster_id == group.cluster_id && g.shard == group.shard;
+  });
+  state.Require(!taken || state.first_has_forgotten, "2: two shards get the same id");
+  state.beyond_limits |= taken;
 }
 
 shards::SlotSet HeldBy(const Log& log) {
@@ -71,9 +81,13 @@ shards::SlotSet AtStake(const State& state, const Log& log) {
   return slots;
 }
 
+uint64_t EpochOf(const Log& log, int slot) {
+  return log.shard->directory.slots.At(RangeOf(slot).ranges()[0].first).epoch;
+}
+
 // A slot has one owner in each epoch, and neither epochs nor users are ever rolled back.
 void CheckShard(State& state, const Log& log, int slot) {
-  const uint64_t epoch = log.shard->directory.slots.At(RangeOf(slot).ranges()[0].first).epoch;
+  const uint64_t epoch = EpochOf(log, slot);
   Service& served = state.served[slot];
   state.Require(epoch > served.epoch || (epoch == served.epoch && served.shard == log.shard->id),
                 "3: a shard serves a slot that another one has served since");
@@ -160,6 +174,7 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
   state.Require(drive.group().cluster_id == 0 || SameShard(drive.group(), group),
                 "4: a disk of another cluster gives up its data");
   Generation& generation = GenerationOf(state, group);
+  const bool adds_shard = log.shard && GenerationNumber(group.generation) == 1;
   const bool first_reservation = token.reservations.front().address == AddressOfMachine(machine);
   if (generation.born) {
     state.Require(!first_reservation || drive.copy ||
@@ -168,6 +183,10 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
     return;
   }
   state.Require(first_reservation, "4: a disk gives up its data before the donor has the record");
+  if (adds_shard) {
+    NoteNewShard(state, group);
+    state.machines[machine].added_as = group.shard;
+  }
   if (!state.Has(log, state.newest_entry[group.shard])) NoteForgetful(state, group.shard);
   const Writes lost = OwedBy(state, group) & WritesIn(state, AtStake(state, log)) & ~log.writes;
   const Writes all = WritesWhere(state, [&](const Write& w) {
@@ -213,6 +232,27 @@ void NoteConfirmed(State& state, int witness, int leader) {
     state.beyond_limits |= m.up && m.cut != subject.cut && m.drive.id == subject.drive.id &&
                            m.drive.group().generation == group.generation;
   }
+}
+
+void NoteWaiver(State& state, int leader) {
+  const Machine& waived = state.machines[leader];
+  const shards::ShardState& own = *waived.drive.log.shard;
+  for (int m = 0; m < state.size(); ++m) {
+    const Machine& other = state.machines[m];
+    if (other.leader != m || other.cut != waived.cut || !other.drive.log.shard ||
+        other.checked.state != identity::State::kServing ||
+        own.directory.Find(other.drive.group().shard) == nullptr ||
+        IsSuperseded(state, other.drive.group())) {
+      continue;
+    }
+    for (int slot = 0; slot < kSlots; ++slot) {
+      state.Require(state.beyond_limits || !own.owned.Overlaps(RangeOf(slot)) ||
+                        EpochOf(other.drive.log, slot) <= EpochOf(waived.drive.log, slot),
+                    "3: a waiver overrules a shard that knows of a later owner");
+    }
+  }
+  // The plan of a waiver names the risk of an older or a second copy.
+  state.beyond_limits |= state.forgetful[own.id] || IsSuperseded(state, waived.drive.group());
 }
 
 bool CheckService(State& state, int leader, int slot) {

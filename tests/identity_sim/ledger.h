@@ -22,6 +22,8 @@ void NoteCopy(State& state, const Drive& copy);
 void NoteDealings(State& state, int leader);
 // Notes that a witness has confirmed a shard.
 void NoteConfirmed(State& state, int witness, int leader);
+// Notes that a shard serves without its witness, and checks that no shard in reach knows better.
+void NoteWaiver(State& state, int leader);
 // Checks that the leader may serve the slot. Returns false if the limits in README.md exempt its
 // writes from the checks.
 bool CheckService(State& state, int leader, int slot);

@@ -16,8 +16,9 @@ namespace {
 // Returns the shard for which the machine was set up, or whose disk a spare has.
 shards::ShardId ShardOf(const State& state, int machine) {
   const int size = state.layout->shard_size;
-  if (size != 0 && machine < size * static_cast<int>(kShards)) return 1 + machine / size;
-  return state.machines[machine].drive.group().shard;
+  if (size != 0 && machine < size * state.layout->shards) return 1 + machine / size;
+  const Machine& m = state.machines[machine];
+  return m.added_as != shards::kNoShard ? m.added_as : m.drive.group().shard;
 }
 
 // Performs one action. The operator is on the same side of the cut as the machine that the action
@@ -41,6 +42,7 @@ class Operator final : public Nodes {
   void Create(const std::vector<int>& machines, bool stores_record);
   bool Add(int leader, int machine);
   void Replace(int leader, raft::NodeId id, int machine);
+  void AddShard(int machine);
   // Returns kAborted if the shard needs no recovery.
   Status RecoverFrom(int machine, Source source, raft::NodeId donor);
   Status Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed, RecoveryPlan& plan);
@@ -204,6 +206,16 @@ void Operator::Replace(int leader, raft::NodeId id, int machine) {
   (void)Call(AddressOfMachine(machine), Adopt{*token});
 }
 
+void Operator::AddShard(int machine) {
+  std::vector<Address> addresses = state_.layout->peers[machine].listed;
+  addresses.insert(addresses.begin(), AddressOfMachine(machine));
+  for (int m = 0; m < state_.size(); ++m) {
+    const Machine& first = state_.machines[m];
+    if (first.leader == m && first.cut == cut_ && first.drive.group().shard == shards::kFirstShard)
+      return (void)Shards(state_).Add(m, *this, addresses);
+  }
+}
+
 Status Operator::Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed,
                          RecoveryPlan& plan) {
   if (Planted(Mutant::kNoSecondPlan) && plan.record.staged.empty()) plan = confirmed;
@@ -243,7 +255,7 @@ Result<shards::GenerationStart> Operator::PlanStart(const raft::Membership& grou
   Result<shards::GenerationStart> start = shards::PlanGeneration(group, answering_, stored_, {});
   if (!start.ok() && action_.verb == Verb::kAdvice) {
     start = shards::PlanGeneration(group, answering_, stored_,
-                                   std::array<shards::ShardId, kShards>{1, 2, 3});
+                                   std::array<shards::ShardId, kShardIdMax>{1, 2, 3, 4, 5});
     state_.beyond_limits |= start.ok();
   }
   if (start.ok() && !Planted(Mutant::kOldUsersRestored)) start->users.version = users_;
@@ -320,6 +332,10 @@ void Operator::FollowAdvice(int machine) {
     state_.machines[machine].Restart();
     return servers_.Disconnect();
   }
+  if (state == identity::State::kWaiting && advice == Advice::kNone &&
+      state_.machines[machine].drive.log.shard) {  // "kiwi-ctl shard add lists it."
+    return AddShard(machine);
+  }
   if (advice == Advice::kNone) return;
   Status recovered = RecoverFrom(machine, Source::kSurvivors, raft::kNoNode);
   if (recovered.code() == StatusCode::kInvalidArgument && advice != Advice::kAdd) {
@@ -377,6 +393,8 @@ void Operator::Act() {
       return Shards(state_).Move(b, c);
     case Verb::kUsers:
       return Shards(state_).ChangeUsers();
+    case Verb::kShardAdd:
+      return AddShard(b);
     case Verb::kBackup:
       for (int m = 0; m < state_.size(); ++m) {
         const Drive& drive = state_.machines[m].drive;
@@ -393,6 +411,7 @@ void Operator::Act() {
   const Drive& own = state_.machines[leader].drive;
   const auto id = static_cast<raft::NodeId>(b);
   if (verb == Verb::kAdd) Add(leader, b);
+  if (verb == Verb::kWaive) Shards(state_).Waive(leader);
   if (verb == Verb::kReplace) Replace(leader, id, c);
   if (verb == Verb::kRemove && id != own.node && own.group().Find(id) != nullptr)
     servers_.CommitRemoval(leader, id);
@@ -413,7 +432,13 @@ int FindUnserved(State& state, int first) {
     const bool spare = state.machines[m].drive.kind == Disk::kUninitialized &&
                        !servers.View(m).caller &&
                        std::ranges::count(state.layout->initial_members, m) == 0 &&
-                       m >= state.layout->shard_size * static_cast<int>(kShards);
+                       m >= state.layout->shard_size * state.layout->shards &&
+                       !state.listed[state.machines[m].added_as];
+    const shards::ShardId added_as = state.machines[m].added_as;
+    if (added_as != shards::kNoShard && !state.listed[added_as] &&
+        state.machines[m].drive.kind != Disk::kIntact) {
+      continue;  // A shard that was never listed has nothing to recover.
+    }
     const Condition condition = servers.Describe(m);
     if (spare || condition.state == identity::State::kServing) continue;
     if (condition.advice != Advice::kNone || condition.state == identity::State::kFenced) return m;
@@ -424,9 +449,12 @@ int FindUnserved(State& state, int first) {
 
 // If no disk knows all shards any more, the operator sets up a new cluster.
 bool KnowsAllShards(const State& state) {
-  return std::ranges::any_of(state.machines, [](const Machine& m) {
-    return m.drive.kind == Disk::kIntact && m.drive.log.shard &&
-           m.drive.log.shard->directory.shards.size() == kShards;
+  return std::ranges::any_of(state.machines, [&state](const Machine& m) {
+    if (m.drive.kind != Disk::kIntact || !m.drive.log.shard) return false;
+    auto unknown = state.listed;
+    for (const shards::ShardInfo& entry : m.drive.log.shard->directory.shards)
+      unknown.reset(entry.id);
+    return unknown.none();
   });
 }
 
@@ -451,7 +479,10 @@ State Begin(const Layout& layout, uint64_t seed) {
   state.machines.resize(layout.peers.size());
   for (int m = 0; m < state.size(); ++m) Servers(state).Wipe(m);
   if (layout.bootstrapped) Play(state, {Verb::kCreate});
-  if (layout.shard_size != 0) Shards(state).Bootstrap();
+  for (int id = 2; id <= layout.shards; ++id) {
+    Play(state, {Verb::kShardAdd, kAll, (id - 1) * layout.shard_size});
+    Play(state, {Verb::kMove, kAll, id, id});
+  }
   return state;
 }
 

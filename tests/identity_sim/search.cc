@@ -23,9 +23,9 @@ Peers Listing(int machine, int first, int count, bool bootstrap) {
   return peers;
 }
 
-// Shards of one node get a spare machine, for a copy.
-Layout Sharded(std::string_view name, int size) {
-  Layout layout{.name = name, .bootstrapped = true, .shard_size = size};
+// Shards of one node get a spare machine, for a copy or another shard.
+Layout Sharded(std::string_view name, int size, int shards) {
+  Layout layout{.name = name, .bootstrapped = true, .shard_size = size, .shards = shards};
   for (int m = 0; m < size * static_cast<int>(kShards); ++m) {
     layout.peers.push_back(Listing(m, m - m % size, size, /*bootstrap=*/false));
     if (m < size) layout.initial_members.push_back(m);
@@ -48,7 +48,13 @@ std::vector<Layout> MakeLayouts() {
   five.name = "five";
   for (Peers& peers : five.peers) peers.bootstrap = false;
   five.peers.insert(five.peers.end(), {joins, Peers{}});
-  return {files, chart, grown, five, Sharded("shards", 1), Sharded("nine", 3)};
+  return {files,
+          chart,
+          grown,
+          five,
+          Sharded("shards", 1, 3),
+          Sharded("nine", 3, 3),
+          Sharded("adding", 1, 2)};
 }
 
 Actions AlphabetOfShards() {
@@ -136,14 +142,22 @@ Action DrawAction(Random& random, int machines) {
 Action DrawForShards(Random& random, const Layout& layout) {
   const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
   const int size = layout.shard_size;
+  const bool adds = layout.shards < static_cast<int>(kShards);
+  if (adds && random.OneIn(5)) {
+    return {.verb = Verb::kShardAdd,
+            .b = layout.shards + below(2),
+            .rounds = random.OneIn(4) ? below(3) : kUntilRest,
+            .slip = random.OneIn(2) ? static_cast<Slip>(below(kSlips)) : Slip::kNone};
+  }
+  if (random.OneIn(12)) return {Verb::kWaive, below(size * kShards)};
   if (random.OneIn(4)) {
-    return {Verb::kMove, kAll, below(kSlots), 1 + below(kShards),
+    return {Verb::kMove, kAll, below(kSlots), 1 + below(kShards + adds),
             random.OneIn(2) ? below(14) : kUntilRest};
   }
   if (random.OneIn(6)) return {std::array{Verb::kUsers, Verb::kSnapshot, Verb::kBackup}[below(3)]};
   if (random.OneIn(10)) return {Verb::kPutBack, AllOf(1 + below(kShards))};
   Action x = DrawAction(random, size * static_cast<int>(kShards));
-  if (x.verb == Verb::kClone && size == 1) return {Verb::kClone, x.a, kShards};
+  if (x.verb == Verb::kClone && size == 1 && !adds) return {Verb::kClone, x.a, kShards};
   if (x.verb == Verb::kReplace) x.c = kNobody;
   if (x.verb == Verb::kClone || x.verb == Verb::kReuse || x.verb == Verb::kCreate ||
       x.verb == Verb::kJob || x.verb == Verb::kAdd) {

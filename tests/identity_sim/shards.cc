@@ -1,6 +1,7 @@
 #include "identity_sim/shards.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "identity_sim/action.h"
 #include "identity_sim/ledger.h"
@@ -36,28 +37,6 @@ void ApplyCommands(const JoinToken& record, Log* log) {
     shards::BeginGeneration(*next, *Decode<shards::GenerationStart>(command[0]));
     log->shard = std::move(next);
     log->users = std::max<uint64_t>(log->users, std::stoull(command[1]));
-  }
-}
-
-void Shards::Bootstrap() {
-  const int first = state_.machines[0].leader;
-  const int size = state_.layout->shard_size;
-  (void)Apply(first, shards::CreateDirectory{shards::DescribeShard(*log(first).membership)});
-  for (ShardId id = 2; id <= kShards; ++id) {
-    std::vector<Surveyed> nodes;
-    for (int m = static_cast<int>(id - 1) * size; std::ssize(nodes) < size; ++m)
-      nodes.push_back({AddressOfMachine(m), servers_.View(m)});
-    JoinToken record = *PlanBootstrap(nodes, log(first).membership->cluster_id, id, servers_);
-    (void)Apply(first, shards::ReserveShardId{id});
-    shards::GenerationStart start{.id = id, .directory = log(first).shard->directory};
-    start.directory.Put(shards::DescribeShard(record.membership));
-    record.commands = CommandsFor(start);
-    for (const Surveyed& node : nodes)
-      (void)servers_.Handle(MachineAt(node.address), Adopt{record});
-    (void)Apply(first, shards::ListShard{shards::DescribeShard(record.membership)});
-    servers_.Run(kUntilRest);
-    Move(static_cast<int>(id), id);
-    servers_.Run(kUntilRest);
   }
 }
 
@@ -141,6 +120,48 @@ void Shards::ChangeUsers() {
   }
 }
 
+// --- Adding a shard ---
+
+Result<shards::ShardInfo> Shards::Bootstrap(int first, Nodes& nodes,
+                                            std::span<const Surveyed> surveyed) {
+  const ShardId id = log(first).shard->directory.last_id + 1;
+  if (id > kShardIdMax) return Status(StatusCode::kInvalidArgument, "too many shards");
+  KIWI_ASSIGN_OR_RETURN(JoinToken record,
+                        PlanBootstrap(surveyed, log(first).membership->cluster_id, id, servers_));
+  if (!Planted(Mutant::kShardIdNotReserved))
+    KIWI_RETURN_IF_ERROR(Apply(first, shards::ReserveShardId{id}));
+  shards::GenerationStart start{.id = id, .directory = log(first).shard->directory};
+  start.directory.Put(shards::DescribeShard(record.membership));
+  start.users.version = log(first).users;
+  record.commands = CommandsFor(start);
+  KIWI_RETURN_IF_ERROR(Deliver(nodes, surveyed, record));
+  return shards::DescribeShard(record.membership);
+}
+
+Status Shards::Add(int first, Nodes& nodes, std::span<const Address> addresses) {
+  if (!log(first).shard) {
+    KIWI_RETURN_IF_ERROR(
+        Apply(first, shards::CreateDirectory{shards::DescribeShard(*log(first).membership)}));
+    state_.machines[first].checked = {};
+    state_.listed.set(kFirstShard);
+  }
+  if (!Serves(first)) return {StatusCode::kBusy, "shard 1 does not serve"};
+  for (const shards::ShardInfo& entry : log(first).shard->directory.shards) {
+    if (std::ranges::count(entry.nodes, addresses.front(), &shards::NodeInfo::address) != 0)
+      return {};
+  }
+  const std::vector<Surveyed> surveyed = Survey(nodes, addresses);
+  const std::optional<NodeView>& node = surveyed.front().view;
+  const bool begun = node && !node->orphaned() && !Planted(Mutant::kAddNotResumed);
+  KIWI_ASSIGN_OR_RETURN(const shards::ShardInfo entry, begun
+                                                           ? shards::DescribeShard(node->membership)
+                                                           : Bootstrap(first, nodes, surveyed));
+  if (!Serves(first)) return {StatusCode::kBusy, "shard 1 has changed its leader"};
+  NoteDealings(state_, first);
+  state_.listed.set(entry.id);
+  return Apply(first, shards::ListShard{entry});
+}
+
 // --- Checking in ---
 
 shards::Standing Shards::Present(int leader) const {
@@ -182,13 +203,30 @@ void Shards::CheckIn(int leader) {
   const ShardId id = log(leader).shard->id;
   if (id == kFirstShard && Serves(leader))
     (void)Apply(leader, shards::UpdateShard{Present(leader).shard});
-  const int witness = Route(leader, WitnessOf(id, log(leader).shard->directory));
   if (Planted(Mutant::kNoCheckIn)) Settle(leader, {});
-  if (witness == kNobody) return;
-  const Condition verdict = Testify(witness, leader);
-  if (verdict.state != Verdict::kServing || !log(leader).shard->unsettled)
-    return Settle(leader, verdict);
+  Ask(leader, WitnessOf(id, log(leader).shard->directory));
+}
+
+void Shards::Ask(int leader, ShardId other) {
+  const int knower = Route(leader, other);
+  if (knower == kNobody || knower == leader) return;
+  const Condition verdict = Testify(knower, leader);
+  const ShardState& own = *log(leader).shard;
+  if (verdict.state < Verdict::kNeedsRecovery && other != WitnessOf(own.id, own.directory)) return;
+  if (verdict.state != Verdict::kServing || !own.unsettled) return Settle(leader, verdict);
   (void)Apply(leader, shards::SettleSlots{});
+}
+
+void Shards::Waive(int leader) {
+  const Machine& machine = state_.machines[leader];
+  const std::shared_ptr<const ShardState> own = log(leader).shard;
+  if (!own || machine.checked.state != Verdict::kWaiting) return;
+  for (const shards::ShardInfo& other : own->directory.shards) {
+    if (machine.leader == leader && !Planted(Mutant::kWaiverOverrules)) Ask(leader, other.id);
+  }
+  if (machine.leader != leader || machine.checked.state != Verdict::kWaiting) return;
+  NoteWaiver(state_, leader);
+  Settle(leader, {});
 }
 
 Condition Shards::Testify(int witness, int leader) {
@@ -209,7 +247,7 @@ Condition Shards::Testify(int witness, int leader) {
   }
   Condition verdict = std::ranges::max(JudgeCopies(subject, own.state.directory, places),
                                        Judge(subject, own), {}, &Condition::state);
-  if (verdict.state != Verdict::kServing) return verdict;
+  if (verdict.state != Verdict::kServing || !subject.HasWitness(own.shard.id)) return verdict;
   (void)Apply(witness, shards::UpdateShard{subject.shard});
   (void)Apply(witness, shards::MergeDirectory{{.slots = subject.state.directory.slots}});
   NoteConfirmed(state_, witness, leader);
@@ -309,7 +347,7 @@ bool Shards::Gossip() {
 }
 
 void Shards::CheckRest() {
-  std::array<int, kShards + 1> near_first{};  // Per shard: serving leaders that reach shard 1.
+  std::array<int, kShardIdMax + 1> near_first{};  // Per shard: serving leaders that reach shard 1.
   int first = kNobody;
   for (int l = 0; l < state_.size(); ++l) {
     if (Serves(l) && log(l).shard->id == kFirstShard) first = l;
@@ -317,9 +355,10 @@ void Shards::CheckRest() {
   for (int l = 0; first != kNobody && l < state_.size(); ++l) {
     if (Serves(l) && servers_.Reaches(first, l)) ++near_first[log(l).shard->id];
   }
-  state_.Require(state_.beyond_limits || std::max(near_first[2], near_first[3]) <= 1,
+  state_.Require(state_.beyond_limits || std::ranges::max(std::span(near_first).subspan(2)) <= 1,
                  "3: two copies of a shard serve, and both reach its witness");
-  if (std::ranges::count(near_first, 1) == kShards) state_.forgetful.reset();
+  if (std::cmp_equal(std::ranges::count(near_first, 1), state_.listed.count()))
+    state_.forgetful.reset();
 }
 
 }  // namespace kiwi::identity::sim

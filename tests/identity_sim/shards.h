@@ -2,6 +2,8 @@
 // They check in, act as witnesses, exchange directories and users, and migrate slots.
 #pragma once
 
+#include <span>
+
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/core/directory_change.h"
 #include "cluster/shards/core/generation.h"
@@ -21,8 +23,6 @@ class Shards {
  public:
   explicit Shards(State& state) : state_(state), servers_(state) {}
 
-  // Makes shards of the layout's other machines, and spreads the slots. Shard 1 must run.
-  void Bootstrap();
   // Work does what a leader does immediately, and Gossip what it does periodically. Both return
   // true if they have changed anything.
   bool Work();
@@ -31,6 +31,9 @@ class Shards {
 
   void Move(int slot, shards::ShardId target);
   void ChangeUsers();
+  // Does what the leader of shard 1 does for shard add. It sends its requests through `nodes`.
+  Status Add(int first, Nodes& nodes, std::span<const Address> addresses);
+  void Waive(int leader);
 
  private:
   Log& log(int machine) const { return state_.machines[machine].drive.log; }
@@ -43,10 +46,13 @@ class Shards {
   Status Apply(int leader, const shards::Step& step, const Writes& chunk = {});
   void GiveUsers(int from, int to);
 
+  Result<shards::ShardInfo> Bootstrap(int first, Nodes& nodes, std::span<const Surveyed> surveyed);
+
   shards::Standing Present(int leader) const;
   void Settle(int machine, const Condition& verdict);
   void Vouch(int leader);
   void CheckIn(int leader);
+  void Ask(int leader, shards::ShardId other);
   Condition Testify(int witness, int leader);
 
   bool Export(int leader);

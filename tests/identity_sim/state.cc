@@ -57,6 +57,7 @@ class Hasher {
   }
   void Add(const shards::ShardState& state, uint64_t users) {
     Add(users);
+    Add(state.directory.last_id);
     for (const shards::SlotRange& range : state.owned.ranges()) Add(range.first << 16 | range.last);
     for (const shards::SlotMap::Run& run : state.directory.slots.runs())
       Add(run.epoch << 32 | run.owner << 16 | run.range.first);
@@ -120,6 +121,7 @@ uint64_t State::Fingerprint() const {
     hasher.Add((m.leader + 1) << 4 | m.up << 3 | m.cut << 2 | m.foreign << 1 |
                m.shelved.has_value());
     hasher.Add(m.drive);
+    hasher.Add(m.added_as);
     if (m.drive.log.shard) hasher.Add(static_cast<uint64_t>(m.checked.state));
     sets.push_back(&m.drive.stored);
     if (m.shelved) hasher.Add(*m.shelved);

@@ -24,6 +24,8 @@ inline constexpr int kNobody = -1;
 inline constexpr size_t kWritesMax = 256;
 
 inline constexpr shards::ShardId kShards = 3;
+// An interrupted shard add uses up an id, so ids exceed the number of shards.
+inline constexpr shards::ShardId kShardIdMax = 5;
 inline constexpr int kSlots = 4;
 
 // Returns the range of real slots that a simulated slot represents.
@@ -39,7 +41,8 @@ struct Layout {
   std::vector<int> initial_members;  // The machines that create and the job name.
   bool bootstrapped = false;         // The cluster runs before the first action.
   bool hosts_by_pattern = false;
-  int shard_size = 0;  // Unless it is 0, the first machines form kShards shards of this size.
+  int shard_size = 0;  // Unless it is 0, the first machines form shards of this size.
+  int shards = 0;      // The number of shards before the first action.
 };
 
 Address AddressOfMachine(int machine);
@@ -91,6 +94,7 @@ struct Machine {
   bool up = true;
   bool cut = false;      // The machines that are cut off reach each other, and nobody else.
   bool foreign = false;  // Another owner has configured it, without peers.
+  shards::ShardId added_as = shards::kNoShard;  // The shard that shard add has made of it.
 
   int leader = kNobody;
   Condition checked{identity::State::kWaiting, "", Advice::kRecover};  // The witness's verdict.
@@ -140,7 +144,7 @@ struct State {
   raft::Term last_term = 0;
   std::vector<size_t> parents{0};  // The tree of all committed entries.
 
-  std::array<std::optional<Log>, kShards + 1> backups;  // By shard.
+  std::array<std::optional<Log>, kShardIdMax + 1> backups;  // By shard.
   std::shared_ptr<const JoinToken> job_record;
   std::shared_ptr<const LateRequest> late;
 
@@ -149,12 +153,14 @@ struct State {
   std::vector<Generation> generations;
   std::array<Writes, kSlots> writes_in;
   std::array<Service, kSlots> served;
-  std::array<uint64_t, kShards + 1> witnessed_users{};
-  std::array<size_t, kShards + 1> newest_entry{};
+  std::array<uint64_t, kShardIdMax + 1> witnessed_users{};
+  std::array<size_t, kShardIdMax + 1> newest_entry{};
   // The shards that have lost entries since all shards were last in contact.
-  std::bitset<kShards + 1> forgetful;
-  bool beyond_limits = false;  // The invariants between shards no longer apply.
-  std::string violation;       // The first violation found.
+  std::bitset<kShardIdMax + 1> forgetful;
+  bool first_has_forgotten = false;     // Shard 1 has lost entries at some time.
+  std::bitset<kShardIdMax + 1> listed;  // The shards that shard 1 has ever listed.
+  bool beyond_limits = false;           // The invariants between shards no longer apply.
+  std::string violation;                // The first violation found.
 
   int size() const { return static_cast<int>(machines.size()); }
   // Returns true if `later` has all committed entries of `log`.
