@@ -788,7 +788,7 @@ class CommandLine {
   void AddCreateAndReplace() {
     CLI::App* const create = AddOnRaftPorts(
         "create", "Bootstrap a cluster from uninitialized nodes, if none exists", [this] {
-          return RunOffline([this] { return CreateCluster(raft_, file_, record_only_); });
+          return RunOffline([this] { return CreateCluster(raft_, file_, record_only_, yes_); });
         });
     create
         ->add_option("--record", file_,

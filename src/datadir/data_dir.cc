@@ -547,6 +547,7 @@ identity::NodeView DataDir::Describe(const raft::Member& self, const raft::NodeS
   view.self.disk_id = disk_id_;
   MutexLock lock(identity_mu_);
   view.fenced_by = identity_.fenced_by;
+  view.forked = identity_.forked;
   view.staged = staged_name_;
   if (!unopened_ && identity_.token && identity_.first_commit &&
       status.commit_index <= *identity_.first_commit) {

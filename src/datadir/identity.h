@@ -33,13 +33,14 @@ struct Identity {
   bool pending = false;
   std::optional<raft::LogIndex> first_commit;  // The commit index when the generation began.
   uint64_t fenced_by = 0;                      // The generation that has fenced this disk, or 0.
+  bool forked = false;                         // See identity::NodeView::forked.
 
   bool donates() const { return token && token->donor == node_id; }
   bool keeps_log() const { return donates() && token->staged.empty(); }
   bool Valid() const { return token || !pending; }
   static auto Fields(auto& i) {
     return std::tie(i.disk, i.token, i.node_id, i.configured_id, i.pending, i.first_commit,
-                    i.fenced_by);
+                    i.fenced_by, i.forked);
   }
   bool operator==(const Identity&) const = default;
 };

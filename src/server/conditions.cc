@@ -41,6 +41,14 @@ constexpr health::Kind kOverloaded = {
     "overloaded", Severity::kDegraded, kNoEffect,
     "reduce the load; INFO runtime shows why requests have failed"};
 
+constexpr health::Kind kSecondLeader = {
+    "second-leader", Severity::kDegraded, kNoEffect,
+    "stop the node whose disk was put back from a copy, and run kiwi-ctl replace ID"};
+constexpr health::Kind kForeignCaller = {
+    "foreign-caller", Severity::kDegraded, kNoEffect,
+    "if this node should belong to the caller, stop it and empty its data directory; otherwise "
+    "remove this address from the other cluster"};
+
 constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
                                    "enlarge the disk, or remove other files"};
 constexpr health::Kind kKeySourceFailed = {
@@ -146,6 +154,8 @@ void ServerConditions::Check(health::ConditionList& out) {
             If(parts_.registry.count() >= clients_max,
                fmt::format("new clients are refused, because {} are connected", clients_max)));
   out.Check(kOverloaded, DescribeOverload(parts_));
+  out.Check(kSecondLeader, parts_.engine->node().driver().second_leader());
+  out.Check(kForeignCaller, parts_.membership.identity.DescribeForeignCaller());
 
   {
     MutexLock lock(mu_);

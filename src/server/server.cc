@@ -25,6 +25,11 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
+Status MeetPeers(Components& parts) {
+  parts.membership.identity.Start(parts.hooks.request_restart);
+  return parts.cluster ? parts.cluster->Start() : Status();
+}
+
 // Returns false while clients should wait in the listen backlog instead of getting errors. That is
 // the case just before a restart, and for up to three seconds after startup, while the node waits
 // for confirmation that its shard is up to date. A short replay is waited out in the same way.
@@ -143,7 +148,15 @@ Status Server::StartComponents() {
   // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   raft::Node& node = parts_.engine->node();
+  if (parts_.cluster) node.driver().Hold();
   KIWI_RETURN_IF_ERROR(node.Open());
+  // A sole voter meets its peers before it leads, and every other node after its replay.
+  const bool listens = parts_.membership.identity.MustListen();
+  if (listens) {
+    KIWI_RETURN_IF_ERROR(MeetPeers(parts_));
+    parts_.membership.identity.Listen();
+  }
+  if (parts_.cluster) node.driver().Resume();
   KIWI_ASSIGN_OR_RETURN(const bool replayed, node.ServeAlone(membership::kLoadingPauseMs));
   if (!replayed) {
     KIWI_ASSIGN_OR_RETURN(const bool finished, ReplayWhileServing());
@@ -153,8 +166,7 @@ Status Server::StartComponents() {
     return {StatusCode::kInvalidArgument,
             "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
   }
-  parts_.membership.identity.Start(parts_.hooks.request_restart);
-  if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
+  if (!listens) KIWI_RETURN_IF_ERROR(MeetPeers(parts_));
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(parts_.hooks.request_restart));
   KIWI_RETURN_IF_ERROR(parts_.backups.key_watch.Start());

@@ -27,6 +27,8 @@
   X(kRecoverAlways, "files", "recover ends a generation that can continue")                      \
   X(kEmptyCanLead, "files", "voters without data pass for a group that can continue")            \
   X(kEarlierRecoveryWins, "files", "of two unrelated recoveries, the earlier one may prevail")   \
+  X(kSoleVoterLeadsAtOnce, "grown", "a sole voter leads without listening first")                \
+  X(kForkKeepsLeading, "grown", "an outgrown sole voter leads although it is called")            \
   X(kNoCheckIn, "shards", "a shard that starts cold serves at once")                             \
   X(kCommitNotWitnessed, "shards", "a target activates slots before the witness knows")          \
   X(kUsersNotJudged, "shards", "the witness ignores the version of the users")                   \

@@ -121,6 +121,7 @@ void Operator::Harm(int m) {
       if (action_.b > 0) drive.checkpoint = {.membership = drive.checkpoint.membership};
       if (action_.b > 1) drive.checkpoint = {};
       if (action_.b > 1) drive.fenced_by = 0;
+      if (action_.b > 1) drive.forked = false;
       drive.log = drive.checkpoint;
       break;
     case Verb::kPowerCut:

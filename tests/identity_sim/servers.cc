@@ -6,6 +6,7 @@
 #include "identity_sim/mutant.h"
 #include "identity_sim/shards.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/sole_voter.h"
 
 namespace kiwi::identity::sim {
 namespace {
@@ -58,6 +59,7 @@ NodeView Servers::View(int machine) const {
       .applied_index = d.log.index,
       .staged = d.staged ? NameOfFile(*d.staged) : "",
   };
+  view.forked = d.forked;
   if (d.record) view.record = *d.record;
   if (Planted(Mutant::kListIgnored) && !view.peers.bootstrap) view.peers.may_add = true;
   for (int other = 0; view.orphaned() && other < state_.size(); ++other) {
@@ -210,6 +212,44 @@ void Servers::CommitRemoval(int leader, raft::NodeId id) {
   });
 }
 
+bool Servers::IsOutgrown(int machine) const {
+  const Drive& d = drive(machine);
+  if (d.group().voters != std::vector{d.node}) return false;
+  for (int m = 0; m < state_.size(); ++m) {
+    const raft::Membership& group = drive(m).group();
+    if (m != machine && Reaches(m, machine) && !drive(m).removed && Lists(group, machine) &&
+        group.generation == d.group().generation && group.index > d.group().index &&
+        group.voters != d.group().voters) {
+      return true;
+    }
+  }
+  return false;
+}
+
+bool Servers::Listen(int machine) {
+  Drive& d = drive(machine);
+  if (!Runs(machine) || d.maybe_short || d.group().voters.size() != 1) return false;
+  const bool leads = state_.machines[machine].leader == machine;
+  if (Planted(leads ? Mutant::kForkKeepsLeading : Mutant::kSoleVoterLeadsAtOnce)) return false;
+  const NodeView self = View(machine);
+  for (int m = 0; m < state_.size() && (leads || MustListen(self)); ++m) {
+    const raft::Membership& group = drive(m).group();
+    const bool meet = Lists(d.group(), m) || (!drive(m).removed && Lists(group, machine));
+    if (m == machine || !meet || !Reaches(m, machine)) continue;
+    const Rollback rollback = JudgeRollback(self, {.has_led = leads}, group);
+    if (rollback == Rollback::kNone) continue;
+    if (rollback == Rollback::kFollow) {
+      d.maybe_short = true;
+    } else {
+      d.fenced_by = group.generation;
+      d.forked = d.was_fenced = true;
+    }
+    Disconnect();
+    return true;
+  }
+  return false;
+}
+
 bool Servers::Elect(int candidate) {
   Drive& d = drive(candidate);
   const auto grants = [&](int m) {
@@ -223,7 +263,7 @@ bool Servers::Elect(int candidate) {
   }
   const bool needs_copy =
       !IsMajority(candidate, [&](int m) { return grants(m) && !drive(m).copy; });
-  if (needs_copy || d.copy) NoteCopy(state_, d);
+  if ((needs_copy || d.copy) && !IsOutgrown(candidate)) NoteCopy(state_, d);
   for (int m = 0; m < state_.size(); ++m) {
     if (!grants(m) || !Connects(candidate, m)) continue;
     drive(m).diverged = !state_.IsPrefix(drive(m).log, d.log);
@@ -420,6 +460,7 @@ bool Servers::Run(int rounds) {
   const int size = state_.size();
   for (; rounds > 0; --rounds) {
     bool changed = false;
+    for (int m = 0; m < size; ++m) changed |= Listen(m);
     for (int m = 0; m < size; ++m) changed |= state_.machines[m].leader == m && Lead(m);
     for (int m = 0; m < size; ++m) changed |= Elect(m);
     Serve();  // Before the greetings, so that old disks can serve before they are fenced.
@@ -447,6 +488,7 @@ void Servers::CheckRest() {
   for (int m = 0; m < state_.size(); ++m) {
     if (state_.machines[m].leader == kNobody) continue;
     const raft::Membership& group = drive(m).group();
+    state_.Require(!IsOutgrown(m), "3: a sole voter leads although its grown cluster calls it");
     for (int o = 0; o < state_.size(); ++o) {
       const Drive& other = drive(o);
       const bool meet = Lists(group, o) || (!other.removed && Lists(other.group(), m));

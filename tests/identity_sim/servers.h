@@ -52,6 +52,10 @@ class Servers {
   bool IsMajority(int leader, FunctionRef<bool(int)> counts) const;
   void ChangeMembership(int leader, FunctionRef<void(raft::Membership&)> change);
   void CatchUp(int leader, int machine);
+  // Returns true if a member that reaches the machine, a sole voter, has outgrown its disk.
+  bool IsOutgrown(int machine) const;
+  // Lets a sole voter hear its callers. Returns true if it finds its disk to be an older copy.
+  bool Listen(int machine);
   bool Elect(int candidate);
   bool Lead(int leader);
   void Write(int leader, int slot);

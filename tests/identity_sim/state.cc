@@ -51,8 +51,8 @@ class Hasher {
   void Add(const Drive& d) {
     AddId(d.id);
     AddGeneration(d.fenced_by);
-    Add(d.node << 8 | static_cast<uint64_t>(d.kind) << 5 | d.removed << 4 | d.maybe_short << 3 |
-        d.diverged << 2 | d.copy << 1 | d.staged.has_value());
+    Add(d.node << 9 | d.forked << 8 | static_cast<uint64_t>(d.kind) << 5 | d.removed << 4 |
+        d.maybe_short << 3 | d.diverged << 2 | d.copy << 1 | d.staged.has_value());
     Add(d.record.get());
   }
   void Add(const shards::ShardState& state, uint64_t users) {

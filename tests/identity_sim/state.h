@@ -68,6 +68,7 @@ struct Drive {
   Log log;
   Log checkpoint;
   uint64_t fenced_by = 0;
+  bool forked = false;
   bool removed = false;
   bool maybe_short = false;
   bool diverged = false;

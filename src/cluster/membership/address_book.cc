@@ -114,8 +114,9 @@ void AddressBook::AddRecord(const raft::Member& member) {
 
 void AddressBook::AddIfNewer(const raft::PeerIdentity& peer) {
   MutexLock lock(mu_);
-  if (cleared_ || peer.membership <= membership_index_ || peer.knows != options_.self.disk_id)
-    return;
+  if (cleared_ || peer.membership <= membership_index_) return;
+  ahead_ = peer;
+  if (peer.knows != options_.self.disk_id) return;
   const bool known = std::ranges::any_of(members_, [&peer](const raft::Member& member) {
     return member.id == peer.id && member.disk_id == peer.disk_id;
   });
@@ -130,6 +131,11 @@ bool AddressBook::IsNewer(raft::NodeId id) const {
   if (!any_newer_.load(std::memory_order_relaxed)) return false;
   MutexLock lock(mu_);
   return std::ranges::any_of(newer_, [id](const raft::PeerIdentity& p) { return p.id == id; });
+}
+
+std::optional<raft::PeerIdentity> AddressBook::PeerAhead() const {
+  MutexLock lock(mu_);
+  return ahead_.membership > membership_index_ ? std::optional(ahead_) : std::nullopt;
 }
 
 std::vector<raft::PeerAddress> AddressBook::MemberAddresses() const {

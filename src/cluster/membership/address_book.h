@@ -9,6 +9,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <optional>
 #include <set>
 #include <string_view>
 #include <vector>
@@ -57,6 +58,9 @@ class AddressBook {
   // Returns true if the peer was admitted by AddIfNewer, and not by this node's membership.
   bool IsNewer(raft::NodeId id) const KIWI_EXCLUDES(mu_);
 
+  // Returns the last peer that has connected with a newer membership than this node has now.
+  std::optional<raft::PeerIdentity> PeerAhead() const KIWI_EXCLUDES(mu_);
+
   // Returns the current addresses of all members, including this node.
   std::vector<raft::PeerAddress> MemberAddresses() const KIWI_EXCLUDES(mu_);
   // Returns the member records that OnRecord and AddRecord have received.
@@ -92,6 +96,7 @@ class AddressBook {
   std::set<raft::NodeId> connected_ KIWI_GUARDED_BY(mu_);
   std::vector<RemovedMember> removed_ KIWI_GUARDED_BY(mu_);
   std::vector<raft::PeerIdentity> newer_ KIWI_GUARDED_BY(mu_);
+  raft::PeerIdentity ahead_ KIWI_GUARDED_BY(mu_);
 };
 
 // Detects that the cluster has removed this node or replaced its disk, and then retires the node.

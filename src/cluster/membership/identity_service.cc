@@ -11,7 +11,7 @@
 //
 // A member instead greets the members that it is not connected to (Greet). Their replies are one
 // way in which it learns that a recovery has replaced its generation, and it then fences its own
-// disk (Meet).
+// disk (Meet). A sole voter learns in the same way that its disk is an older copy (CheckRollback).
 #include "cluster/membership/identity_service.h"
 
 #include <algorithm>
@@ -24,8 +24,10 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "cluster/membership/impl.h"
+#include "keyspace/keyspace.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/sole_voter.h"
 #include "request/admission.h"
 #include "request/engine.h"
 
@@ -38,8 +40,9 @@ using identity::NodeView;
 using identity::State;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// An uninitialized node waits kListenNs for an existing cluster to contact it before it bootstraps
-// a new cluster. It remembers such a contact for kCallerNs, which is longer than a restart takes.
+// A node waits kListenNs, which covers two greetings, for an existing cluster to contact it before
+// it bootstraps a new cluster or leads alone. It remembers such a contact for kCallerNs, which is
+// longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTokenNs = 3000 * kNsPerMs;
@@ -49,6 +52,7 @@ constexpr int64_t kConditionLogNs = 5000 * kNsPerMs;
 constexpr std::chrono::milliseconds kJoinPause{100};
 // The pause before a restart, so that a pending reply can still be sent.
 constexpr std::chrono::milliseconds kReplyPause{20};
+constexpr std::chrono::milliseconds kListenPause{10};
 
 constexpr auto kEntropy = [] { return EntropySeed(); };
 
@@ -80,6 +84,21 @@ std::string ClientAddresses(const NodeView& node) {
     addresses += (addresses.empty() ? "" : ", ") + member.client_host + ":" + std::to_string(port);
   }
   return addresses;
+}
+
+std::string CalledAsShard(uint32_t shard) {
+  return "another cluster calls this node as a member of its shard " + std::to_string(shard);
+}
+
+// Returns nullopt if a command holds a stripe. Never blocks.
+std::optional<bool> HasNoKeys(keyspace::Keyspace& keyspace) {
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(stripe),
+                                    keyspace::LockMode::kShared, MayBlock::kNo);
+    if (!lock.held()) return std::nullopt;
+    if (keyspace.CountKeys(stripe, /*expiring=*/false) != 0) return false;
+  }
+  return true;
 }
 
 // Returns true if this node belongs to a NodeSet and has been removed from the cluster. Such a node
@@ -130,6 +149,16 @@ void IdentityService::Start(std::function<void()> restart) {
   UpdateGate(self);
 }
 
+bool IdentityService::MustListen() const { return remote_ && identity::MustListen(OwnView()); }
+
+void IdentityService::Listen() {
+  const int64_t end_ns = SystemClock().MonotonicNs() + kListenNs;
+  while (MustListen() && !restarting_ && SystemClock().MonotonicNs() < end_ns) {
+    Greet(OwnView());
+    std::this_thread::sleep_for(kListenPause);
+  }
+}
+
 bool IdentityService::ExpectsRestart() const {
   return restarting_ || (seeks_token_ && local_.clock->MonotonicNs() - started_ns_ < kFirstTokenNs);
 }
@@ -149,9 +178,11 @@ NodeView IdentityService::OwnView() const {
   NodeView view = local_.engine->Describe(self_);
   view.peers = CurrentPeers();
   view.removed = local_.cluster != nullptr && local_.cluster->removed();
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  view.listening = remote_ && view.uninitialized() && now_ns - started_ns_ < kListenNs;
   MutexLock lock(mu_);
-  if (local_.clock->MonotonicNs() < caller_until_ns_) view.caller = caller_;
-  if (local_.clock->MonotonicNs() < called_until_ns_) view.called_as = called_as_;
+  if (now_ns < caller_until_ns_) view.caller = caller_;
+  if (now_ns < called_until_ns_ && view.membership.cluster_id == 0) view.called_as = called_as_;
   return view;
 }
 
@@ -159,6 +190,16 @@ void IdentityService::NoteCalledAs(uint32_t shard) {
   MutexLock lock(mu_);
   called_as_ = shard;
   called_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
+}
+
+std::string IdentityService::DescribeForeignCaller() const {
+  if (local_.gate->state() >= State::kUninitialized) return {};
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  MutexLock lock(mu_);
+  if (now_ns < called_until_ns_) return CalledAsShard(called_as_);
+  if (now_ns >= foreign_caller_until_ns_) return {};
+  return "the node at " + foreign_caller_.ToString() +
+         " belongs to another cluster or shard, and calls this node as one of its members";
 }
 
 NodeView IdentityService::View() const {
@@ -176,10 +217,19 @@ void IdentityService::UpdateGate(const NodeView& self) {
            uninitialized_.advice};
   if (const std::string others = self.removed ? ClientAddresses(self) : ""; !others.empty())
     now.reason += " (its members serve clients at " + others + ")";
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  // The call would have prevented the bootstrap if it had come earlier. An empty cluster loses
+  // nothing by waiting, and must not become a second owner of the caller's slots.
+  if (now.state == State::kServing && now_ns < called_until_ns_ &&
+      HasNoKeys(local_.engine->keyspace()).value_or(logged_.state == State::kWaiting)) {
+    now = {State::kWaiting,
+           CalledAsShard(called_as_) +
+               ", and its own cluster is empty; if that was created by mistake, stop this node, "
+               "empty its data directory, and start it again"};
+  }
   if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
   local_.gate->Set(request::ClientGate::kIdentity, now);
-  const int64_t now_ns = local_.clock->MonotonicNs();
   if (now == logged_ || (now.state == logged_.state && now_ns - logged_ns_ < kConditionLogNs))
     return;
   logged_ = now;
@@ -212,14 +262,39 @@ void IdentityService::Greet(const NodeView& self) {
   const int64_t now_ns = local_.clock->MonotonicNs();
   if (self.removed || now_ns < next_greeting_ns_) return;
   next_greeting_ns_ = now_ns + kGreetingIntervalNs;
+  const auto greet = [&](const Address& address, raft::NodeId id) {
+    remote_->Send(address, id, identity::Hello{self}, [this](const Result<std::string>& reply) {
+      if (const auto other = reply.ok() ? Decode<NodeView>(*reply) : std::nullopt) Meet(*other);
+    });
+  };
   for (const raft::Member& member : self.membership.members) {
-    if (member.id == self.self.id || IsConnected(local_.cluster->transport(), member.id)) continue;
-    remote_->Send(AddressOf(member), member.id, identity::Hello{self},
-                  [this](const Result<std::string>& reply) {
-                    if (const auto other = reply.ok() ? Decode<NodeView>(*reply) : std::nullopt)
-                      Meet(*other);
-                  });
+    if (member.id != self.self.id && !IsConnected(local_.cluster->transport(), member.id))
+      greet(AddressOf(member), member.id);
   }
+  // A member that is connected sends no Hello, so a sole voter has to ask for its view.
+  if (const auto ahead = local_.cluster->PeerAhead(); ahead && identity::IsSoleVoter(self))
+    greet({ahead->host, ahead->port}, ahead->id);
+}
+
+void IdentityService::CheckRollback(const NodeView& self, const NodeView& other) {
+  using identity::Rollback;
+  Rollback rollback = Rollback::kNone;
+  // Decide under the core's lock, so that the node cannot become the leader in between.
+  local_.node().driver().Update([&](raft::Core& core) {
+    rollback = identity::JudgeRollback(
+        self, {.last_change = core.last_change_index(), .has_led = core.has_led()},
+        other.membership);
+    if (rollback == Rollback::kFollow) core.LoseVote();
+  });
+  if (rollback == Rollback::kNone) return;
+  KIWI_LOG(kError,
+           "this disk is an older copy, from when this node was the only voter, so the node {} "
+           "told_by={}",
+           rollback == Rollback::kFollow ? "follows its cluster" : "stops and keeps its data",
+           other.self.id);
+  if (rollback == Rollback::kFollow) return;
+  local_.Retire();
+  local_.cluster->admin().Post([this] { FenceFork(); });
 }
 
 // Reacts to another node's description of itself. Runs on the transport's thread, so disk work is
@@ -235,6 +310,8 @@ void IdentityService::Meet(const NodeView& other) {
     MutexLock lock(mu_);
     caller_ = AddressOf(other.self);
     caller_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
+  } else if (identity::IsSoleVoter(self)) {
+    CheckRollback(self, other);
   }
 }
 
@@ -273,6 +350,11 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
     // Start accepting clients before replying: once the caller sees from the reply that this node
     // has data, it will report the node as serving.
     NodeView view = View();
+    if (hello->from && identity::IsForeignCaller(view, *hello->from)) {
+      MutexLock lock(mu_);
+      foreign_caller_ = AddressOf(hello->from->self);
+      foreign_caller_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
+    }
     if (local_.gate->state() != identity::State::kServing) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
     // Check again: if a join token was accepted meanwhile, view.record may already hold the token
@@ -367,9 +449,15 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
 
 Status IdentityService::Create(std::vector<Address> others) {
   if (restarting_) return Restarting();
-  const NodeView self = OwnView();
-  if (others.empty()) others = self.peers.listed;
-  return Bootstrap(self, identity::Survey(*this, others), /*automatic=*/false);
+  if (others.empty()) others = CurrentPeers().listed;
+  while (true) {
+    const std::vector<identity::Surveyed> nodes = identity::Survey(*this, others);
+    const NodeView self = OwnView();
+    if (!self.listening && identity::CheckListened(nodes).ok())
+      return Bootstrap(self, nodes, /*automatic=*/false);
+    if (local_.draining()) return {StatusCode::kBusy, "the node is shutting down"};
+    std::this_thread::sleep_for(kListenPause);
+  }
 }
 
 Status IdentityService::Join(const std::vector<Address>& contacts) {
@@ -453,6 +541,18 @@ Status IdentityService::Fence(const raft::Membership& successor) {
   Status status = local_.engine->disk().SetIdentity(fenced);
   UpdateGate(OwnView());
   return status;
+}
+
+// Version 0.9 ignores Identity::forked, and stays stopped because of Identity::fenced_by.
+void IdentityService::FenceFork() {
+  MutexLock lock(disk_mu_);
+  datadir::Identity fenced = local_.engine->disk().identity();
+  if (restarting_ || fenced.forked) return;
+  fenced.forked = true;
+  fenced.fenced_by = identity::NewestKnown(OwnView()).generation;
+  if (const Status stored = local_.engine->disk().SetIdentity(fenced); !stored.ok())
+    KIWI_LOG(kError, "cannot record that this disk is fenced error=\"{}\"", stored.ToString());
+  UpdateGate(OwnView());
 }
 
 Result<std::string> IdentityService::Stage(const identity::Request& request) {

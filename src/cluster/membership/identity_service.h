@@ -49,6 +49,11 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Call this after starting the Raft node, and before starting the transport. `restart` requests a
   // clean restart of the process.
   void Start(std::function<void()> restart);
+  // Returns true if this node is a sole voter that must call Listen before its Raft node resumes.
+  bool MustListen() const;
+  // Blocks for half a second, in which a cluster that has outgrown this disk can call
+  // (raft/identity/sole_voter.h). Call this after starting the transport, and before any Maintain.
+  void Listen();
   // Returns true while new clients should stay in the listen backlog, because a restart would soon
   // disconnect them. This lasts at most a few seconds.
   bool ExpectsRestart() const;
@@ -56,9 +61,12 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // on one thread. Never blocks.
   void Maintain();
 
-  // Records that a node of another shard has contacted this uninitialized node, expecting it to be
-  // a member of `shard`. Never blocks.
+  // Records that a node of a cluster to which this node does not belong has contacted it, expecting
+  // it to be a member of `shard`. Never blocks.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
+  // Describes the other cluster that has recently called this member as one of its own. Returns an
+  // empty string if there is none.
+  std::string DescribeForeignCaller() const KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
   // Returns this node's description of itself, as sent to other nodes and to kiwi-ctl. Never waits
@@ -92,6 +100,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   identity::NodeView OwnView() const KIWI_EXCLUDES(mu_);
   void UpdateGate(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   void Greet(const identity::NodeView& self);
+  void CheckRollback(const identity::NodeView& self, const identity::NodeView& other);
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   Status TakeRecordOf(const Address& initial_member);
@@ -102,6 +111,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Result<std::string> CheckRestart(bool needs_keys) const;
   Status Take(const identity::JoinToken& token) KIWI_EXCLUDES(disk_mu_, mu_);
   Status Fence(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
+  void FenceFork() KIWI_EXCLUDES(disk_mu_);
   Result<std::string> Admit(const identity::NodeView& node);
   Status Commit(identity::JoinToken& token);
   Result<std::string> Stage(const identity::Request& request) KIWI_EXCLUDES(disk_mu_);
@@ -132,6 +142,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   mutable Mutex mu_;
   Address caller_ KIWI_GUARDED_BY(mu_);
   int64_t caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  Address foreign_caller_ KIWI_GUARDED_BY(mu_);
+  int64_t foreign_caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   uint32_t called_as_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t called_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   identity::Condition uninitialized_ KIWI_GUARDED_BY(mu_) = {identity::State::kUninitialized,

@@ -78,6 +78,12 @@ void PeerRouter::LeaderChanged(bool leading) {
 // --- raft::TransportHandler ---
 
 void PeerRouter::OnMessage(raft::Message&& message) {
+  // A sole voter that leads must not follow a member that it does not know, because the two logs
+  // may differ at the same term and index. IdentityService greets that member, and stops this node.
+  if (parts_.addresses->IsNewer(message.from) && parts_.node->is_leader() &&
+      parts_.node->membership().voters.size() == 1) {
+    return;
+  }
   parts_.node->driver().Step(std::move(message));
 }
 

@@ -117,7 +117,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
   });
   identity_.SetWaiveHandler([this] { return check_in_.Waive(); });
   identity_.SetSharedReader([this] { return Encode(local().ReadShared()); });
-  bus_.WatchWhileUninitialized([this](ShardId id) { identity_.NoteCalledAs(id); });
+  bus_.WatchStrangers([this](ShardId id) { identity_.NoteCalledAs(id); });
   server->sharding = this;
   server->shared = &change_forwarder_;
   server->path->redirect.SetOwnerLookup(

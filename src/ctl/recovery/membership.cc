@@ -1,6 +1,7 @@
 #include "ctl/recovery/membership.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstdlib>
@@ -222,19 +223,34 @@ Result<Value> AwaitReplacement(ClusterClient* cluster, const std::string& id, in
   }
 }
 
+// Uninitialized nodes look the same whether they are new or have lost their disks, so only the
+// operator knows. A script is not asked; --record protects it instead.
+Status ConfirmCreate(const RaftAccess& access) {
+  if (isatty(STDIN_FILENO) != 1 ||
+      FindClusterMember(identity::Survey(*access.nodes, access.addresses)) != nullptr) {
+    return {};
+  }
+  return Confirm(
+      "This will create a new, separate cluster.\nIf these nodes have lost the disks of a cluster "
+      "or of one of its shards, run kiwi-ctl recover instead.",
+      /*yes=*/false);
+}
+
 }  // namespace
 
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
-                     bool record_only) {
+                     bool record_only, bool yes) {
   KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
   std::optional<JoinToken> record;
   if (!record_file.empty() && storage::Exists(record_file)) {
     KIWI_ASSIGN_OR_RETURN(record, ReadRecord(record_file));
   }
+  if (!yes && !record_only) KIWI_RETURN_IF_ERROR(ConfirmCreate(access));
   bool delivered = false;
   return RetryWhileBusy(options.cluster.timeout_ms, [&]() -> Status {
     const std::vector<Surveyed> nodes = identity::Survey(*access.nodes, access.addresses);
     const Surveyed* const member = FindClusterMember(nodes);
+    if (member == nullptr && !delivered) KIWI_RETURN_IF_ERROR(identity::CheckListened(nodes));
     if (!record) {
       KIWI_ASSIGN_OR_RETURN(record, member != nullptr ? SpentRecord(*member->view)
                                                       : identity::PlanBootstrap(nodes, 0, 1, [] {

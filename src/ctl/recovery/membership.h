@@ -16,8 +16,10 @@ namespace kiwi::ctl {
 // file already exists, its record is reused, so nodes that have lost their disks cannot bootstrap a
 // second cluster. If `record_only` is true, the function returns after saving the record. A job can
 // then store the file elsewhere, such as in a ConfigMap, before calling again.
+//
+// On a terminal, asks before it bootstraps, unless `yes` is set.
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
-                     bool record_only);
+                     bool record_only, bool yes);
 
 // Asks for confirmation, sends RAFT.NODE REPLACE with `args`, and waits until the new member has
 // the data. Also waits for the member's promotion to voter, unless the cluster already has enough

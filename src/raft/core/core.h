@@ -141,7 +141,8 @@ class Core {
   // covered by a snapshot).
   Result<Membership> ApplyConfChange(const ConfChange& change);
   // Handles a peer's message. If the message is malformed or contradicts this node's state, ignores
-  // it and returns kInvalidArgument.
+  // it and returns kInvalidArgument. If it comes from a second leader of this node's term, which
+  // means that a member runs on an older copy of its disk, ignores it and returns kCorruption.
   Status Step(Message message);
   // Starts a linearizable read and returns its token. A later Ready lists the token in read_states
   // or read_tokens_dropped. Returns kNotLeader if no leader is known.
@@ -172,6 +173,9 @@ class Core {
   // Sets whether the state machine is trusted. A distrusted leader keeps leading until the host
   // transfers leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
+  // Reports that the stored state was an older copy, with the effects of
+  // CoreOptions::vote_maybe_lost. Requires that has_led() is false.
+  void LoseVote();
   // Permanently makes this node a follower without a leader. The node ignores all messages and
   // commits nothing more, but its Readys still deliver the entries that are already committed.
   void Retire();
@@ -200,6 +204,10 @@ class Core {
   LogIndex last_index() const { return log_.LastIndex(); }
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
+  // Returns the index of the newest membership change in the log, whether it is applied or not.
+  LogIndex last_change_index() const;
+  // True if this node has been the leader since Create.
+  bool has_led() const { return own_from_ != 0; }
   // True while this node is recovering lost entries (recovery.cc). A recovery begins at start
   // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a heartbeat shows that
   // acknowledged entries are missing. It ends once they are durable again. Until then the host must

@@ -35,6 +35,16 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
+void Core::LoseVote() {
+  StartRecovery(/*vote_lost=*/true);
+  KeepForgottenPromise();
+  BecomeFollower(term_, kNoNode);
+}
+
+LogIndex Core::last_change_index() const {
+  return conf_entries_.empty() ? conf_.index : std::max(conf_.index, conf_entries_.back());
+}
+
 // Each heartbeat names the last entry that this node has acknowledged. If the log lacks that entry,
 // the disk was silently rolled back and may have lost a vote as well, so this starts a recovery.
 void Core::DetectLostEntries(const Message& heartbeat) {

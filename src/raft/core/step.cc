@@ -1,5 +1,6 @@
 // Dispatches incoming messages. Each is validated first, so that no peer can crash the core.
 #include <algorithm>
+#include <string>
 
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
@@ -63,7 +64,11 @@ Status Core::Step(Message m) {
     return Status::Ok();
   }
   if (FromLeader(m.type)) {
-    if (role_ == Role::kLeader) return Malformed("a second leader in this term");
+    if (leader_ != kNoNode && leader_ != m.from) {
+      return {StatusCode::kCorruption, "nodes " + std::to_string(leader_) + " and " +
+                                           std::to_string(m.from) + " both lead in term " +
+                                           std::to_string(term_)};
+    }
     if (role_ != Role::kFollower || leader_ != m.from) BecomeFollower(m.term, m.from);
     RestartElectionTimer();
   }

@@ -144,6 +144,15 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   return record;
 }
 
+Status CheckListened(std::span<const Surveyed> nodes) {
+  for (const Surveyed& node : nodes) {
+    if (!node.view || !node.view->listening) continue;
+    return {StatusCode::kBusy,
+            node.address.ToString() + " has just started, and listens for a cluster that lists it"};
+  }
+  return {};
+}
+
 Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record) {
   std::set<const Reservation*> unspent;
   for (const Surveyed& node : nodes) {
@@ -326,6 +335,11 @@ bool IsFencedBy(const NodeView& self, const raft::Membership& successor) {
 bool IsCaller(const NodeView& self, const NodeView& other) {
   return self.orphaned() && !other.orphaned() &&
          (self.membership.cluster_id == 0 || SameShard(self.membership, other.membership));
+}
+
+bool IsForeignCaller(const NodeView& self, const NodeView& other) {
+  return self.membership.cluster_id != 0 && !other.orphaned() &&
+         !SameShard(self.membership, other.membership);
 }
 
 raft::Membership NewestKnown(const NodeView& node) {

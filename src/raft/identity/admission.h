@@ -22,6 +22,10 @@ namespace kiwi::identity {
 Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluster_id,
                                 uint32_t shard, Entropy entropy);
 
+// Returns kBusy while one of the nodes is still listening for a cluster that lists it. Check this
+// before a new cluster is bootstrapped.
+Status CheckListened(std::span<const Surveyed> nodes);
+
 // Checks that the stored bootstrap `record` is still unused, and so may be delivered: all the nodes
 // that it names must answer, and must still have the same uninitialized disks. Returns kBusy if a
 // node does not answer, because that node may hold the cluster's data. Returns kInvalidArgument for
@@ -86,6 +90,9 @@ bool IsFencedBy(const NodeView& self, const raft::Membership& successor);
 // Returns true if this node should remember `other`, the sender of a Hello, in self.caller. That is
 // the case if this node is orphaned() and `other` is not.
 bool IsCaller(const NodeView& self, const NodeView& other);
+// Returns true if `other`, the sender of a Hello, takes this node for a member of its own cluster
+// or shard, although this node belongs to a different one.
+bool IsForeignCaller(const NodeView& self, const NodeView& other);
 // Returns the newest generation that the node has heard of for its shard. Only cluster_id, shard
 // and generation are set in the result.
 raft::Membership NewestKnown(const NodeView& node);

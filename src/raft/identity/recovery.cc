@@ -29,8 +29,9 @@ bool CannotShare(const NodeView& node) {
 // Returns a sort key that is highest for the best donor. Within a generation, logs compare as in a
 // Raft election.
 auto Rank(const NodeView& node) {
-  return std::tuple(HasData(node), node.membership.generation, !node.distrusted, node.last_term,
-                    node.last_index, node.applied_index, node.disk == Disk::kIntact);
+  return std::tuple(HasData(node), node.membership.generation, !node.forked, !node.distrusted,
+                    node.last_term, node.last_index, node.applied_index,
+                    node.disk == Disk::kIntact);
 }
 
 // Returns the newest membership of the shard that any node knows.
@@ -118,7 +119,7 @@ std::vector<raft::NodeId> LostWith(const RecoveryPlan& plan, const raft::Members
       const NodeView& node = *initial_member.view;
       return node.self.disk_id == member.disk_id && node.disk == Disk::kIntact &&
              node.membership.generation == group.generation && !node.maybe_short &&
-             donor.membership.generation == group.generation &&
+             donor.membership.generation == group.generation && !node.forked && !donor.forked &&
              (&node == &donor || (!node.diverged && !donor.diverged &&
                                   std::tie(node.last_term, node.last_index) <=
                                       std::tie(donor.last_term, donor.last_index)));
@@ -207,7 +208,7 @@ bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group)
     if (!node.view || !SameShard(node.view->membership, *newest)) continue;
     const NodeView& view = *node.view;
     if (view.fenced_by > newest->generation) return false;
-    if (view.membership.generation != newest->generation || view.removed) continue;
+    if (view.membership.generation != newest->generation || view.fenced()) continue;
     if (view.diverged) return false;
     const raft::Member* const member = newest->Find(view.self.id);
     if (member != nullptr && member->disk_id == view.self.disk_id && view.disk != Disk::kDamaged &&

@@ -97,6 +97,12 @@ std::string Condition::ToString() const {
 }
 
 Condition ConditionOf(const NodeView& node) {
+  if (node.forked) {
+    return {State::kFenced,
+            "this disk is an older copy, from when this node was the only voter, and cannot follow "
+            "its cluster; it keeps the writes that it has taken alone",
+            Advice::kRecover};
+  }
   if (node.fenced_by != 0) {
     // Advise `kiwi-ctl recover`, because only that command can tell whether the newer generation
     // has begun. If it has, the command suggests `kiwi-ctl replace` instead.

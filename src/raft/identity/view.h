@@ -128,7 +128,8 @@ struct NodeView {
   Disk disk = Disk::kUninitialized;
   // The cluster id is 0 if the node is uninitialized, or too damaged to know its cluster.
   raft::Membership membership;
-  // The newest generation that has fenced this disk (see Fence), or 0.
+  // The newest generation that has fenced this disk (see Fence), or 0. A forked disk is fenced by
+  // its own generation.
   uint64_t fenced_by = 0;
   bool removed = false;      // The shard has removed this member, or has replaced its disk.
   bool maybe_short = false;  // The log may lack entries that the node has acknowledged.
@@ -157,6 +158,11 @@ struct NodeView {
   // damaged disk, this position may be later than the checkpoint.
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
+  // The disk is an older copy that has led beside its cluster (sole_voter.h), so its terms and
+  // indexes say nothing about which writes it has. Such a disk is also fenced.
+  bool forked = false;
+  // An uninitialized node has started too recently for a cluster that lists it to have called.
+  bool listening = false;
 
   bool uninitialized() const { return disk == Disk::kUninitialized; }
   bool fenced() const { return fenced_by != 0 || removed; }
@@ -168,7 +174,7 @@ struct NodeView {
     return std::tie(v.self, v.peers, v.disk, v.membership, v.fenced_by, v.removed, v.maybe_short,
                     v.diverged, v.distrusted, v.leader, v.last_term, v.last_index, v.applied_index,
                     v.staged, v.record, v.caller, v.damage, v.shard, v.called_as, v.users_term,
-                    v.users_index);
+                    v.users_index, v.forked, v.listening);
   }
   bool operator==(const NodeView&) const = default;
 };

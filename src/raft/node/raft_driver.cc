@@ -13,6 +13,7 @@ namespace kiwi::raft {
 namespace {
 
 constexpr uint64_t kTicksBetweenTimeMessages = 5;
+constexpr int64_t kSecondLeaderNoticeNs = 5000 * kNsPerMs;
 
 // Returns a member other than `self`, or kNoNode.
 NodeId OtherMember(const Membership& membership, NodeId self) {
@@ -52,9 +53,16 @@ Status RaftDriver::Open(Peers* peers) {
   log_maybe_truncated_ = core_->log_maybe_truncated();
   if (retired()) core_->Retire();
   // A sole voter campaigns at once. If that is not possible yet, a later tick starts the campaign.
-  if (core_->votes_alone()) (void)core_->Campaign();
+  if (core_->votes_alone() && participates()) (void)core_->Campaign();
   if (peers_ != nullptr) peers_->MembersChanged(membership_);
   return {};
+}
+
+void RaftDriver::Resume() {
+  Update([this](Core& core) {
+    held_.store(false);
+    if (core.votes_alone()) (void)core.Campaign();
+  });
 }
 
 bool RaftDriver::Stop() {
@@ -255,7 +263,7 @@ bool RaftDriver::Tick() {
       snapshot_wanted = std::exchange(snapshot_requested_, wanted) != wanted;
     }
     // A new cluster has no leader to wait for, so its first voter campaigns at once.
-    if (core_->term() == 0 && !membership_.voters.empty() &&
+    if (participates() && core_->term() == 0 && !membership_.voters.empty() &&
         membership_.voters.front() == core_->id())
       (void)core_->Campaign();
     if (ticks_ % kTicksBetweenTimeMessages == 0) BroadcastTime();
@@ -280,11 +288,30 @@ void RaftDriver::Step(Message message) {
     KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
              static_cast<int>(message.type), message.term, message.index, message.entries.size());
     core.SetLeaseReads(parts_.reads->mode() == ReadMode::kLease);
-    if (const Status status = core.Step(std::move(message)); !status.ok()) {
+    const Status status = core.Step(std::move(message));
+    if (status.code() == StatusCode::kCorruption) {
+      NoteSecondLeader(status);
+    } else if (!status.ok()) {
       KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
                status.ToString());
     }
   });
+}
+
+void RaftDriver::NoteSecondLeader(const Status& status) {
+  const int64_t now_ns = parts_.clock->MonotonicNs();
+  if (now_ns >= std::exchange(second_leader_until_ns_, now_ns + kSecondLeaderNoticeNs)) {
+    KIWI_LOG(kError,
+             "the cluster has two leaders, so a member runs on an older copy of its disk "
+             "error=\"{}\"",
+             status.message());
+  }
+  second_leader_ = status.message();
+}
+
+std::string RaftDriver::second_leader() const {
+  MutexLock lock(mu_);
+  return parts_.clock->MonotonicNs() < second_leader_until_ns_ ? second_leader_ : std::string();
 }
 
 Status RaftDriver::OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) {

@@ -12,6 +12,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "base/clock.h"
@@ -84,6 +85,10 @@ class RaftDriver {
   // Creates the core; call before any other method. `peers` is null for a node without a cluster.
   // Returns kConfig if it is null but the log names other members.
   Status Open(Peers* peers) KIWI_EXCLUDES(mu_);
+  // Keeps the node from campaigning, and makes it ignore messages and refuse reads, until Resume.
+  // Call before Open. Entries that are known to be committed are still applied.
+  void Hold() { held_.store(true); }
+  void Resume() KIWI_EXCLUDES(mu_);
   // Refuses all reads, and ignores further messages and ticks. Returns false if the driver is not
   // open, or already stopped.
   bool Stop() KIWI_EXCLUDES(mu_);
@@ -99,6 +104,9 @@ class RaftDriver {
   void Dispatch(const PendingActions& actions) KIWI_EXCLUDES(mu_);
   NodeId leader() const { return leader_.load(std::memory_order_acquire); }
   ClusterStats stats() const KIWI_EXCLUDES(mu_);
+  // Describes the two leaders of one term that this node has heard from in the last few seconds.
+  // Returns an empty string if there were none.
+  std::string second_leader() const KIWI_EXCLUDES(mu_);
   // Returns the longest commit latency among the sampled entries since the last call.
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
 
@@ -162,13 +170,15 @@ class RaftDriver {
   void CatchUpTicks() KIWI_REQUIRES(mu_);
   void SetMembership(const Membership& membership) KIWI_REQUIRES(mu_);
   void PublishLease() KIWI_REQUIRES(mu_);
-  bool participates() const { return !stopping() && !retired(); }
+  void NoteSecondLeader(const Status& status) KIWI_REQUIRES(mu_);
+  bool participates() const { return !stopping() && !retired() && !held_.load(); }
 
   const NodeOptions& options_;
   const Parts parts_;
   Peers* peers_ = nullptr;
   std::atomic<bool> stopping_{false};
   std::atomic<bool> retired_{false};
+  std::atomic<bool> held_{false};
   std::atomic<bool> storage_failed_{false};
   std::atomic<bool> log_maybe_truncated_{false};
   std::atomic<NodeId> leader_{kNoNode};
@@ -183,6 +193,8 @@ class RaftDriver {
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // The value that NoteLogState last saw.
+  std::string second_leader_ KIWI_GUARDED_BY(mu_);
+  int64_t second_leader_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   Status storage_status_ KIWI_GUARDED_BY(mu_);
   Term term_ KIWI_GUARDED_BY(mu_) = 0;          // as last reported to the proposer
   Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // last term in which this node may build entries

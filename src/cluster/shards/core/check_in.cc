@@ -110,4 +110,27 @@ identity::Condition JudgeCopies(const Standing& subject, const Directory& direct
           identity::Advice::kRecover};
 }
 
+std::vector<Address> PlacesOfOwners(const Standing& subject) {
+  std::vector<Address> places;
+  for (const ShardInfo& shard : subject.state.directory.shards) {
+    for (const NodeInfo& node : shard.nodes) places.push_back(node.address);
+  }
+  return places;
+}
+
+std::string WhyNoWaiver(const Standing& subject, std::span<const identity::Surveyed> nodes) {
+  for (const identity::Surveyed& node : nodes) {
+    if (!node.view || node.view->orphaned()) continue;
+    const std::optional<ShardView> shard = Decode<ShardView>(node.view->shard);
+    if (!shard || shard->condition.state != identity::State::kServing) continue;
+    const identity::Condition copy = JudgeCopies(subject, /*directory=*/{}, {&node, 1});
+    if (node.view->membership.cluster_id == subject.cluster_id) {
+      if (copy.state == identity::State::kFenced) return copy.reason + ", and serves";
+    } else if (!shard->state.sharded() || shard->state.owned.Overlaps(subject.state.owned)) {
+      return "another cluster serves slots of this shard at " + node.address.ToString();
+    }
+  }
+  return {};
+}
+
 }  // namespace kiwi::shards

@@ -83,4 +83,11 @@ std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& di
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes);
 
+// Returns the addresses at which `subject` must look for another owner of its slots before its
+// check-in is waived: all that its directory lists.
+std::vector<Address> PlacesOfOwners(const Standing& subject);
+// Examines the `nodes` surveyed at PlacesOfOwners. Returns why the check-in must not be waived, or
+// an empty string. It must not while another cluster or a copy of the shard serves its slots.
+std::string WhyNoWaiver(const Standing& subject, std::span<const identity::Surveyed> nodes);
+
 }  // namespace kiwi::shards

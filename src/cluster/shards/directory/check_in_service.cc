@@ -106,7 +106,10 @@ Status CheckInService::Waive() {
   const Condition before = condition();
   if (before.state >= State::kNeedsRecovery)
     return {StatusCode::kInvalidArgument, before.ToString()};
-  if (before.state == State::kWaiting) KIWI_LOG(kWarn, "an operator has waived the check-in");
+  if (before.state == State::kServing) return {};
+  const std::string why = WhyNoWaiver(own, identity::Survey(*local_.nodes, PlacesOfOwners(own)));
+  if (!why.empty()) return {StatusCode::kInvalidArgument, why + "; stop that node first"};
+  KIWI_LOG(kWarn, "an operator has waived the check-in");
   Settle({});
   return {};
 }

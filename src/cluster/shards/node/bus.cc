@@ -152,7 +152,8 @@ Status Bus::Admit(const RequestHead& head) const {
   if (!handlers_.contains(head.method)) return refusal("does not know this request; upgrade it");
   if (head.method == Method::kSpareState) return {};
   const Group own = self_.group();
-  if (own.cluster_id == 0 && head.shard != kNoShard && watch_) watch_(head.shard);
+  if (own.cluster_id != head.from.cluster_id && head.shard != kNoShard && watch_)
+    watch_(head.shard);
   if (own.cluster_id == 0) return refusal("is uninitialized");
   if (own.cluster_id != head.from.cluster_id) return refusal("belongs to another cluster");
   if (head.shard != kNoShard && head.shard != own.shard)

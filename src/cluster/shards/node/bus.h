@@ -138,9 +138,9 @@ class Bus final : private raft::Callee {
   // kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // While this node is uninitialized, calls `watch` for each incoming request, passing the shard
-  // that the caller believes this node belongs to. Call before the server starts.
-  void WatchWhileUninitialized(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
+  // Calls `watch` for each request from a cluster to which this node does not belong, passing the
+  // shard that the caller believes this node belongs to. Call before the server starts.
+  void WatchStrangers(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests with
   // the same method and address arrive in order. The bus's own errors are:
   // - kBusy: too much is queued for the address;
