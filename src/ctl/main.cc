@@ -35,6 +35,7 @@
 #include "ctl/local_cluster.h"
 #include "ctl/offline/commands.h"
 #include "ctl/output.h"
+#include "ctl/recovery/addresses.h"
 #include "ctl/recovery/membership.h"
 #include "ctl/recovery/recover.h"
 #include "ctl/shards/resharding.h"
@@ -152,8 +153,6 @@ constexpr Forwarder kRaftForwarders[] = {
      "ID RAFT-HOST:PORT [CLIENT-HOST[:PORT]]", 2, 3, PreviewAdd, 2},
     {"join", "Join --node, which must be uninitialized, to a cluster", "RAFT.CLUSTER JOIN",
      Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany, PreviewJoin},
-    {"address", "Change the Raft address of an unreachable member", "RAFT.NODE ADDRESS",
-     Recipient::kLeader, "ID RAFT-HOST:PORT", 2, 2},
     {"promote", "Promote a learner to voter immediately", "RAFT.NODE PROMOTE", Recipient::kLeader,
      "ID [force]", 1, 2, PreviewPromote},
     {"remove", "Remove a member permanently", "RAFT.NODE REMOVE", Recipient::kLeader, "ID [force]",
@@ -435,6 +434,7 @@ class CommandLine {
     AddBackupAndRestore();
     AddArchive();
     AddCreateAndReplace();
+    AddAddress();
     AddRecover();
     AddKeyCommands();
     AddOffline();
@@ -783,6 +783,20 @@ class CommandLine {
         "It is safe to interrupt this command and run it again.");
     command->preparse_callback([this](size_t) { uses_raft_ports_ = true; });
     return command;
+  }
+
+  void AddAddress() {
+    CLI::App* const command =
+        AddOnRaftPorts("address", "Reconnect nodes that have moved to new addresses", [this] {
+          if (NamesOneMember(raft_.addresses)) {
+            if (const Status one = AnnounceShard(connection_); !one.ok()) return ExitCode(one);
+          }
+          return RunOffline([this] { return ChangeAddresses(raft_); });
+        });
+    command->footer(
+        "Name the new Raft addresses of all nodes that have moved, in any shard.\n"
+        "Given ID RAFT-HOST:PORT, it tells only the shard of --node, and verifies nothing.\n" +
+        command->get_footer());
   }
 
   void AddCreateAndReplace() {

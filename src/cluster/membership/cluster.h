@@ -85,6 +85,7 @@ class Cluster {
   // The thread for rare tasks that may block.
   ServiceThread& admin() { return admin_; }
   const NodeSet& set() const { return set_; }
+  AddressBook& addresses() { return addresses_; }
   MembershipManager& manager() { return manager_; }
   ChecksumExchange& checksums() { return checksums_; }
   SettingsExchange& settings() { return settings_; }

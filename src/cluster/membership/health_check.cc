@@ -73,7 +73,8 @@ constexpr health::Kind kCatchingUp = {"catching-up", Severity::kUnavailable, kUn
                                       "kiwi-ctl status --wait returns once it has caught up"};
 constexpr health::Kind kNoQuorum = {
     "no-quorum", Severity::kUnavailable, kUnready | kFailsReads,
-    "start the missing members, or repair the network; if they are lost, run kiwi-ctl recover"};
+    "start the missing members, or repair the network; if they have moved, run kiwi-ctl address; "
+    "if they are lost, run kiwi-ctl recover"};
 constexpr std::string_view kFindStall =
     "check the disks and the network of the members that kiwi-ctl status shows behind";
 constexpr health::Kind kReadsStalled = {"reads-stalled", Severity::kUnavailable,

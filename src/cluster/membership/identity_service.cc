@@ -73,6 +73,7 @@ std::string_view AuditedName(const identity::Request& request) {
     return "read-users";
   if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
   if (std::holds_alternative<identity::Fence>(request)) return "fence";
+  if (std::holds_alternative<identity::Introduce>(request)) return "address";
   return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
 }
 
@@ -315,6 +316,21 @@ void IdentityService::Meet(const NodeView& other) {
   }
 }
 
+Status IdentityService::NoteIntroduction(const identity::Introduce& introduction) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
+  const raft::Membership group = OwnView().membership;
+  if (introduction.cluster_id != group.cluster_id)
+    return Invalid("the node belongs to another cluster");
+  for (const identity::Whereabouts& node : introduction.nodes)
+    KIWI_RETURN_IF_ERROR(identity::CheckMember(node.member));
+  for (const auto& [shard, generation, member] : introduction.nodes) {
+    if (shard == group.shard && generation == group.generation && member.id != self_.id)
+      cluster->addresses().AddRecord(member);
+  }
+  if (note_whereabouts_) note_whereabouts_(introduction.nodes);
+  return {};
+}
+
 void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
   std::optional<identity::Request> request = Decode<identity::Request>(message.body);
   if (!request) {
@@ -368,6 +384,8 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
                        ? Invalid("another recovery has ended the generation of this plan")
                        : Fence(fence->successor));
   }
+  if (const auto* const introduction = std::get_if<identity::Introduce>(&request))
+    return AsReply(NoteIntroduction(*introduction));
   if (const auto* const check = std::get_if<identity::CheckRestart>(&request))
     return CheckRestart(check->needs_keys);
   if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();

@@ -38,7 +38,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call the four setters before Start. `view` supplies the value of NodeView::shard, and must not
+  // Call the setters before Start. `view` supplies the value of NodeView::shard, and must not
   // block. Its argument is true if the disk is intact.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
   // `read` loads the configuration as a restart would, and fails if that configuration would keep
@@ -46,6 +46,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
+  // `note` receives the nodes of each Introduce request.
+  void SetIntroductionHandler(std::function<void(std::span<const identity::Whereabouts>)> note) {
+    note_whereabouts_ = std::move(note);
+  }
   // Call this after starting the Raft node, and before starting the transport. `restart` requests a
   // clean restart of the process.
   void Start(std::function<void()> restart);
@@ -102,6 +106,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void Greet(const identity::NodeView& self);
   void CheckRollback(const identity::NodeView& self, const identity::NodeView& other);
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
+  Status NoteIntroduction(const identity::Introduce& introduction);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   Status TakeRecordOf(const Address& initial_member);
   Status AskForToken(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
@@ -125,6 +130,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<Result<NextStart>()> next_start_;
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
+  std::function<void(std::span<const identity::Whereabouts>)> note_whereabouts_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
   // The node started uninitialized, and can become a member without an operator.

@@ -118,6 +118,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
   identity_.SetWaiveHandler([this] { return check_in_.Waive(); });
   identity_.SetSharedReader([this] { return Encode(local().ReadShared()); });
   bus_.WatchStrangers([this](ShardId id) { identity_.NoteCalledAs(id); });
+  identity_.SetIntroductionHandler([this](auto nodes) { router_.NoteWhereabouts(nodes); });
   server->sharding = this;
   server->shared = &change_forwarder_;
   server->path->redirect.SetOwnerLookup(

@@ -36,6 +36,7 @@
 #include "ctl/backup.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
+#include "ctl/recovery/addresses.h"
 #include "ctl/recovery/survey.h"
 #include "ctl/status.h"
 #include "keyspace/rdb/values/encoder.h"
@@ -845,6 +846,8 @@ class Recovery {
     AddLine("loses",
             "the writes that it takes from now on, if its disks are an older or a second copy");
     KIWI_RETURN_IF_ERROR(AskConsent());
+    // If the shards have moved, they would otherwise serve without ever finding each other.
+    IntroduceNodes(nodes_, cluster_);
     for (const identity::Surveyed& node : group.nodes) {
       if (node.view && node.view->leader == node.view->self.id)
         KIWI_RETURN_IF_ERROR(nodes_.Call(node.address, identity::Waive{}).status());

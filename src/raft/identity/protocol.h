@@ -110,11 +110,30 @@ struct ReadUsers {
   static auto Fields(auto&) { return std::tie(); }
 };
 
+// A running member of a shard, with the addresses that it announces.
+struct Whereabouts {
+  uint32_t shard = 0;
+  uint64_t generation = 0;
+  raft::Member member;
+
+  static auto Fields(auto& w) { return std::tie(w.shard, w.generation, w.member); }
+};
+
+// Tells a node where the members of its own and of other shards run now. It is also the operator's
+// word that they have moved there, and are not copies. The node stores nothing, so it needs no
+// leader.
+struct Introduce {
+  uint64_t cluster_id = 0;
+  std::vector<Whereabouts> nodes;
+
+  static auto Fields(auto& r) { return std::tie(r.cluster_id, r.nodes); }
+};
+
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
 // The order of the alternatives is part of the wire format.
 using Request = std::variant<Hello, Ask, Adopt, Fence, StageOwn, ReadStaged, WriteStaged, Waive,
-                             ReadShared, CheckRestart, ReadUsers>;
+                             ReadShared, CheckRestart, ReadUsers, Introduce>;
 
 // Sends identity requests to nodes by address. Both methods block, with a timeout that depends on
 // the request.

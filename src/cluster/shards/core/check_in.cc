@@ -106,7 +106,8 @@ identity::Condition JudgeCopies(const Standing& subject, const Directory& direct
       std::ranges::count(listed->nodes, true, &NodeInfo::voter))
     return {};
   return {identity::State::kWaiting,
-          "most of its members do not answer at their listed addresses, so this may be a copy",
+          "most of its members do not answer at their listed addresses, so this may be a copy; "
+          "if they have moved, run kiwi-ctl address",
           identity::Advice::kRecover};
 }
 

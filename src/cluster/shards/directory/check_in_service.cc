@@ -194,10 +194,12 @@ Status CheckInService::CheckIn() {
   if (witness == kNoShard) return {};
   Status status = Ask(own, witness, kCheckInTimeoutMs);
   if (status.ok()) return status;
-  Settle({State::kWaiting,
-          fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
-                      witness, status.message()),
-          identity::Advice::kRecover});
+  Settle(
+      {State::kWaiting,
+       fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({}); "
+                   "if nodes have moved, run kiwi-ctl address",
+                   witness, status.message()),
+       identity::Advice::kRecover});
   // While the witness does not answer, ask one other shard per attempt, because any shard can
   // detect that this one is outdated. When the turn comes to this shard itself, the call searches
   // for other running copies of it.
@@ -290,12 +292,17 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
+  // A member that an operator has introduced at a new address may be silent at its listed one. The
+  // listed address is still surveyed, because the original may be running there.
+  Directory located = own.state.directory;
+  if (const ShardInfo* const listed = located.Find(subject.shard.id))
+    located.Put(local_.router->Locate(*listed));
   // If both verdicts are equally severe, prefer the one from JudgeCopies. A copy of a shard may
   // also lack writes, in which case Judge advises a recovery, and recovering the copy would fence
   // the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
-      JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));
+      JudgeCopies(subject, located, identity::Survey(*local_.nodes, places));
   Testimony testimony = {std::ranges::max(of_copies, Judge(subject, own), {}, &Condition::state)};
   if (testimony.verdict.state != State::kServing || !subject.HasWitness(own.shard.id))
     return Encode(testimony);

@@ -158,6 +158,9 @@ Status Bus::Admit(const RequestHead& head) const {
   if (own.cluster_id != head.from.cluster_id) return refusal("belongs to another cluster");
   if (head.shard != kNoShard && head.shard != own.shard)
     return refusal("does not belong to " + ShardName(head.shard));
+  // After a move, the stored address of a member may lead to a node of another shard.
+  if (head.method == Method::kVouch && head.from.shard != own.shard)
+    return refusal("does not belong to " + ShardName(head.from.shard));
   if (head.generation > own.generation) *successor_ = head.generation;
   if (head.generation > own.generation || self_.fenced()) return refusal("is fenced");
   if (head.from.generation < GenerationOf(head.from.shard, self_))
@@ -241,6 +244,23 @@ void Router::Note(ShardId shard, const Leadership& leader) {
   route.noted_ms = now_ms;
 }
 
+void Router::NoteWhereabouts(std::span<const identity::Whereabouts> nodes) {
+  MutexLock lock(mu_);
+  introduced_.assign(nodes.begin(), nodes.end());
+  introduced_ms_ = NowMs();
+}
+
+ShardInfo Router::Locate(ShardInfo shard) const {
+  MutexLock lock(mu_);
+  if (NowMs() - introduced_ms_ >= kIntroductionMs) return shard;
+  for (const identity::Whereabouts& moved : introduced_) {
+    if (moved.shard != shard.id || moved.generation < shard.generation) continue;
+    const auto node = std::ranges::find(shard.nodes, moved.member.id, &NodeInfo::id);
+    if (node != shard.nodes.end()) node->address = identity::AddressOf(moved.member);
+  }
+  return shard;
+}
+
 void Router::SetSilent(ShardId shard, std::optional<Address> node) {
   MutexLock lock(mu_);
   routes_[shard].silent = std::move(node);
@@ -280,7 +300,7 @@ void Router::CallLeader(ShardId shard, Method method, std::string request, int64
     search->error = {StatusCode::kNotLeader, ShardName(shard) + " has no leader within reach"};
     return TryNext(search, self_.leadership().address);
   }
-  TryNext(search, info != nullptr ? FirstChoice(*info) : Address());
+  TryNext(search, info != nullptr ? FirstChoice(Locate(*info)) : Address());
 }
 
 Address Router::FirstChoice(const ShardInfo& shard) const {
@@ -304,8 +324,9 @@ void Router::TryNext(const std::shared_ptr<Search>& search, Address choice) {
   const std::shared_ptr<const ShardState> state = self_.state();
   const ShardInfo* const info = state->directory.Find(search->shard);
   if (!usable(choice) && info != nullptr) {
-    const auto node = std::ranges::find_if(info->nodes, usable, &NodeInfo::address);
-    if (node != info->nodes.end()) choice = node->address;
+    const std::vector<NodeInfo> nodes = Locate(*info).nodes;
+    const auto node = std::ranges::find_if(nodes, usable, &NodeInfo::address);
+    if (node != nodes.end()) choice = node->address;
   }
   const int64_t left_ms = search->deadline_ms - NowMs();
   const bool exhausted =

@@ -10,6 +10,7 @@
 #include <memory>
 #include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <tuple>
 #include <utility>
@@ -19,6 +20,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "cluster/shards/core/state.h"
+#include "raft/identity/protocol.h"
 #include "raft/transport/calls.h"
 
 namespace kiwi::raft {
@@ -204,6 +206,9 @@ class Router {
   // If a known leader has not been confirmed for this long, the router accepts a leader with a
   // lower term. A shard's term can go back when the shard is restored from a backup.
   static constexpr int64_t kTermTrustedMs = 3000;
+  // An introduction overrules the directory for this long, which lets the shards meet and store the
+  // new addresses. It must expire, because the nodes may move again.
+  static constexpr int64_t kIntroductionMs = 30'000;
 
   // The pointers must outlive the router, and the router must exist until the transport has
   // stopped.
@@ -212,6 +217,10 @@ class Router {
   // Records `node` as the shard's leader in `term`, unless a leader with a later term is known.
   // Does nothing if `node` is 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
+  // Records the addresses from an operator's identity::Introduce, in place of any earlier ones.
+  void NoteWhereabouts(std::span<const identity::Whereabouts> nodes);
+  // Returns `shard` with the Raft addresses at which its nodes were recently introduced.
+  ShardInfo Locate(ShardInfo shard) const;
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown
   // shard.
   std::optional<NodeInfo> LeaderOf(ShardId shard) const;
@@ -252,6 +261,8 @@ class Router {
   Clock& clock_;
   mutable Mutex mu_;
   std::map<ShardId, Route> routes_ KIWI_GUARDED_BY(mu_);
+  std::vector<identity::Whereabouts> introduced_ KIWI_GUARDED_BY(mu_);
+  int64_t introduced_ms_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace kiwi::shards
