@@ -48,6 +48,14 @@ TEST_F(StepTest, RefusesWrongSenderOrTarget) {
   ExpectRefused(Append(0));
 }
 
+TEST_F(StepTest, ReportsASecondLeaderOfOneTerm) {
+  ASSERT_TRUE(node_->Step(Append(3)).ok());
+  Message rival = Append(3);
+  rival.from = 3;
+  EXPECT_EQ(node_->Step(rival).code(), StatusCode::kCorruption);
+  EXPECT_EQ(node_->leader(), 1u);
+}
+
 TEST_F(StepTest, RefusesEntriesOutOfOrder) {
   Message gap = Append(3);
   gap.entries = {{.term = 3, .index = 2, .data = nullptr}};

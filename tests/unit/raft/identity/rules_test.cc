@@ -10,6 +10,7 @@
 #include "raft/identity/admission.h"
 #include "raft/identity/protocol.h"
 #include "raft/identity/recovery.h"
+#include "raft/identity/sole_voter.h"
 
 namespace kiwi::identity {
 namespace {
@@ -113,6 +114,42 @@ TEST_F(IdentityTest, InitialMembersGetDistinctIdsAndLimitedVotes) {
   const raft::Membership group = Bootstrap(nodes)->membership;
   EXPECT_THAT(group.voters, ElementsAre(1, 2, 3));
   EXPECT_THAT(group.learners, ElementsAre(4));
+}
+
+TEST_F(IdentityTest, SoleVoterListensUnlessNobodyCanHaveJoined) {
+  NodeView self = *Members(1).front().view;
+  self.record = JoinToken();
+  EXPECT_FALSE(MustListen(self));
+  self.last_index = 1;
+  EXPECT_TRUE(MustListen(self));
+  self.self.raft_port = 0;
+  EXPECT_FALSE(MustListen(self));
+  EXPECT_FALSE(MustListen(*Members(3).front().view));
+}
+
+TEST_F(IdentityTest, OutgrownSoleVoterFollowsOnlyWithAPrefixOfTheLog) {
+  NodeView self = *Members(1).front().view;
+  self.last_term = 1;
+  self.last_index = 5;
+  raft::Membership grown = self.membership;
+  grown.index = 9;
+  EXPECT_EQ(JudgeRollback(self, {}, grown), Rollback::kNone);  // No other node can lead.
+  grown.voters = {1, 2};
+  grown.voters_term = 1;
+  EXPECT_EQ(JudgeRollback(self, {}, grown), Rollback::kFollow);
+  EXPECT_EQ(JudgeRollback(self, {.last_change = 9}, grown), Rollback::kNone);
+  EXPECT_EQ(JudgeRollback(self, {.has_led = true}, grown), Rollback::kStop);
+  self.last_term = 2;
+  EXPECT_EQ(JudgeRollback(self, {}, grown), Rollback::kStop);
+  self.membership.index = 12;  // The cluster has shrunk again, and the caller is a former member.
+  EXPECT_EQ(JudgeRollback(self, {.has_led = true}, grown), Rollback::kNone);
+}
+
+TEST_F(IdentityTest, BootstrapWaitsForNodesThatListen) {
+  std::vector<Surveyed> nodes = UninitializedNodes(3);
+  EXPECT_TRUE(CheckListened(nodes).ok());
+  nodes.back().view->listening = true;
+  EXPECT_EQ(CheckListened(nodes).code(), StatusCode::kBusy);
 }
 
 TEST_F(IdentityTest, JointConfigurationNeedsBothMajorities) {

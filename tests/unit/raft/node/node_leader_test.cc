@@ -271,6 +271,17 @@ TEST_F(NodeLeaderTest, HandoverEndsLocalReadsFirst) {
   EXPECT_FALSE(reads_at_handover_);
 }
 
+TEST_F(NodeLeaderTest, SecondLeaderOfItsTermIsReportedForAWhile) {
+  Lead();
+  EXPECT_EQ(node_->driver().second_leader(), "");
+  node_->driver().Step(
+      {.type = MessageType::kHeartbeat, .from = 2, .to = 1, .term = node_->GetStatus().term});
+  EXPECT_NE(node_->driver().second_leader(), "");
+  EXPECT_TRUE(node_->is_leader());
+  clock_.AdvanceMs(6000);
+  EXPECT_EQ(node_->driver().second_leader(), "");
+}
+
 TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereRefused) {
   Start();
   silent_ = true;
