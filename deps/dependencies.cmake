@@ -46,6 +46,7 @@ kiwi_dependency(concurrentqueue libconcurrentqueue-dev HEADER concurrentqueue.h
                 SUFFIXES concurrentqueue concurrentqueue/moodycamel moodycamel)
 kiwi_dependency(crypto libssl-dev MODULE libcrypto)
 kiwi_dependency(curl libcurl4-openssl-dev MODULE libcurl>=7.87)
+kiwi_dependency(expat libexpat1-dev MODULE expat)
 kiwi_dependency(hiredis libhiredis-dev MODULE hiredis)
 kiwi_dependency(inih libinih-dev MODULE inih)
 kiwi_dependency(isal libisal-dev MODULE libisal)

@@ -145,7 +145,7 @@ kiwi_library(datadir LIBRARIES kiwi_commands kiwi_raft)
 kiwi_library(clients HOT . COLD sentinel/ replicas/commands replicas/data_file LIBRARIES kiwi_datadir)
 kiwi_library(request HOT . COLD engine memory/client_evictor memory/usage request_path LIBRARIES kiwi_clients)
 kiwi_library(cluster HOT shards/log/migration_log shards/migration/key_reader LIBRARIES kiwi_request)
-kiwi_library(backup LIBRARIES kiwi_cluster)
+kiwi_library(backup LIBRARIES kiwi_cluster deps::curl deps::expat)
 kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js

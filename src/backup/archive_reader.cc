@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "backup/location.h"
 #include "base/coding.h"
 #include "keyspace/checkpoint_file.h"
 #include "storage/crypt/sealed_files.h"
@@ -20,9 +21,9 @@ Status OfAnotherHistory(raft::LogIndex index) {
   return {StatusCode::kCorruption, fmt::format("it does not continue from entry {}", index)};
 }
 
-Result<datadir::CheckpointHost> ReadListedHost(const storage::Files& files, const Backup& backup,
-                                               uint64_t generation) {
-  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(files, backup.FileName()));
+Result<datadir::CheckpointHost> ReadListedHost(const storage::Files& files, const std::string& name,
+                                               const Backup& backup, uint64_t generation) {
+  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(files, name));
   KIWI_ASSIGN_OR_RETURN(
       datadir::CheckpointHost host,
       datadir::DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
@@ -38,14 +39,15 @@ Result<Reader> Reader::Open(const std::string& dir, Keys keys) {
   reader.dir_ = dir;
   reader.keys_ = std::move(keys);
   KIWI_ASSIGN_OR_RETURN(reader.manifest_, ReadManifest(dir));
-  KIWI_ASSIGN_OR_RETURN(reader.files_, storage::OpenFiles(dir, nullptr));
+  KIWI_ASSIGN_OR_RETURN(reader.layout_, Layout::Find(dir, reader.manifest_));
+  KIWI_ASSIGN_OR_RETURN(reader.files_, OpenFolder(reader.layout_.folder));
   return reader;
 }
 
 Result<datadir::CheckpointHost> Reader::ReadHost(const Backup& backup) const {
   Result<datadir::CheckpointHost> host =
-      ReadListedHost(*storage::WithEncryption(files_, keys_, storage::kBackupBinding), backup,
-                     manifest_.generation);
+      ReadListedHost(*storage::WithEncryption(files_, keys_, storage::kBackupBinding),
+                     layout_.NameOf(backup), backup, manifest_.generation);
   if (!host.ok()) return host.status().WithContext(PathOf(backup));
   return host;
 }
@@ -65,12 +67,13 @@ Status Reader::ForEachEntry(raft::LogIndex first, raft::LogIndex last,
 }
 
 Result<raft::Entry> EntryCursor::Next() {
-  if (index_ >= log_.last) KIWI_RETURN_IF_ERROR(OpenFile());
+  if (index_ >= std::min(log_.last, archive_->manifest_.last_index))
+    KIWI_RETURN_IF_ERROR(OpenFile());
   while (next_ == entries_.size()) {
     const uint64_t offset = offset_;
     if (const Status status = ReadFrame(); !status.ok()) {
       return status.WithContext(
-          fmt::format("{}/{} at byte {}", archive_->dir_, log_.FileName(), offset));
+          fmt::format("{} at byte {}", archive_->layout_.PathOf(log_), offset));
     }
   }
   raft::Entry entry = std::move(entries_[next_++]);
@@ -91,12 +94,24 @@ Status EntryCursor::OpenFile() {
   offset_ = 0;
   entries_.clear();
   next_ = 0;
-  Result<std::unique_ptr<storage::FileReader>> file = archive_->files_->Open(log_.FileName());
+  const Layout& layout = archive_->layout_;
+  Result<std::unique_ptr<storage::FileReader>> file = archive_->files_->Open(layout.NameOf(log_));
+  if (file.status().code() == StatusCode::kNotFound && layout.objects) file = OpenMerged();
   if (file.status().code() == StatusCode::kNotFound) {
-    return {StatusCode::kCorruption, archive_->dir_ + "/" + log_.FileName() + " is missing"};
+    return {StatusCode::kCorruption, layout.PathOf(log_) + " is missing"};
   }
   KIWI_ASSIGN_OR_RETURN(file_, std::move(file));
   return {};
+}
+
+Result<std::unique_ptr<storage::FileReader>> EntryCursor::OpenMerged() {
+  KIWI_ASSIGN_OR_RETURN(const Manifest now, ReadManifest(archive_->dir_));
+  const auto log = std::ranges::upper_bound(now.logs, index_, {}, &LogFile::last);
+  if (now.generation == archive_->manifest_.generation && log != now.logs.end() &&
+      log->first <= log_.first) {
+    log_ = *log;
+  }
+  return archive_->files_->Open(log_.ObjectName());
 }
 
 Status EntryCursor::ReadFrame() {

@@ -1,7 +1,7 @@
 // Reads an archive, as described by its manifest at the time of Reader::Open. Reading changes
 // nothing and takes no lock, so an archiver may keep running. None of these classes is thread-safe.
-// Errors name the affected file, and are kCorruption for damage or kConfig for a missing encryption
-// key.
+// Errors name the affected file, and are kCorruption for damage, kConfig for a missing encryption
+// key, or kNetwork for a failure of the bucket.
 #pragma once
 
 #include <cstdint>
@@ -20,11 +20,12 @@ namespace kiwi::backup {
 
 class Reader {
  public:
+  // `dir` is a location (location.h).
   static Result<Reader> Open(const std::string& dir, Keys keys);
 
   const std::string& dir() const { return dir_; }
   const Manifest& manifest() const { return manifest_; }
-  std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
+  std::string PathOf(const Backup& backup) const { return layout_.PathOf(backup); }
   // Returns the Raft metadata in the backup's first block, after checking it against the manifest.
   Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
   // Visits the stored entries from `first` to `last` until `visit` returns an error. Gaps are
@@ -40,6 +41,7 @@ class Reader {
   Keys keys_;
   std::shared_ptr<storage::Files> files_;
   Manifest manifest_;
+  Layout layout_;
 };
 
 // Iterates over consecutive archived entries, and verifies the cluster, index and term of each.
@@ -57,6 +59,8 @@ class EntryCursor {
 
  private:
   Status OpenFile();
+  // Opens the object into which the archiver has merged `log_` since the manifest was read.
+  Result<std::unique_ptr<storage::FileReader>> OpenMerged();
   // Reads the next frame of the open file. Decrypts it only if it contains the entry after
   // `index_`.
   Status ReadFrame();

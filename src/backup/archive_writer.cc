@@ -6,6 +6,8 @@
 #include <utility>
 
 #include "backup/frame.h"
+#include "backup/location.h"
+#include "backup/s3.h"
 #include "base/coding.h"
 #include "raft/identity/view.h"
 #include "storage/fs/filesystem.h"
@@ -15,6 +17,9 @@ namespace {
 
 // Once a log file exceeds this size, a new one is started.
 constexpr uint64_t kLogFileBytes = 64 << 20;
+// Pieces are merged once they reach either limit. Until then, they are also kept in memory.
+constexpr uint64_t kLogObjectBytes = 32 << 20;
+constexpr size_t kPiecesMax = 255;
 constexpr char kNewBackupName[] = "backup.new";
 
 bool Continues(const FrameHead& head, const Manifest& manifest) {
@@ -30,13 +35,22 @@ bool Continues(const FrameHead& head, const Manifest& manifest) {
 
 Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
   std::unique_ptr<Writer> writer(new Writer(dir));
-  KIWI_ASSIGN_OR_RETURN(writer->files_, storage::OpenFiles(dir, nullptr));
-  KIWI_ASSIGN_OR_RETURN(writer->lock_, storage::DirectoryLock::Take(dir));
-  if (Result<Manifest> manifest = ReadManifest(dir);
+  if (!InBucket(dir)) {
+    KIWI_ASSIGN_OR_RETURN(writer->files_, storage::OpenFiles(dir, nullptr));
+    KIWI_ASSIGN_OR_RETURN(writer->lock_, storage::DirectoryLock::Take(dir));
+  }
+  if (Result<Manifest> manifest = ReadManifest(dir, &writer->etag_);
       manifest.status().code() != StatusCode::kNotFound) {
     KIWI_ASSIGN_OR_RETURN(writer->manifest_, std::move(manifest));
   }
-  KIWI_RETURN_IF_ERROR(writer->files_->Remove(kNewBackupName));
+  const Manifest& found = writer->manifest_;
+  KIWI_ASSIGN_OR_RETURN(const Layout layout, Layout::Find(dir, found));
+  if (layout.objects != InBucket(dir) && !(found.backups.empty() && found.logs.empty())) {
+    return Status(StatusCode::kMismatch, dir +
+                                             " has lost its files, or was copied between a "
+                                             "directory and a bucket: archive into a new location");
+  }
+  if (!InBucket(dir)) KIWI_RETURN_IF_ERROR(writer->files_->Remove(kNewBackupName));
   return writer;
 }
 
@@ -49,7 +63,21 @@ Status Writer::Follow(const raft::Membership& group) {
     }
     if (group.generation < manifest_.generation)
       return {StatusCode::kBusy, "the node belongs to an earlier generation than the archive"};
-    log_.reset();
+    KIWI_RETURN_IF_ERROR(SetAside());
+  } else if (InBucket(dir_)) {
+    // A backup may be uploaded before any frame, and must never be found without a manifest.
+    KIWI_RETURN_IF_ERROR(Commit());
+  }
+  manifest_ = {
+      .cluster_id = group.cluster_id, .shard = group.shard, .generation = group.generation};
+  return {};
+}
+
+Status Writer::SetAside() {
+  EndLogFile();
+  if (InBucket(dir_)) {
+    KIWI_RETURN_IF_ERROR(WriteManifest(layout().folder, manifest_));
+  } else {
     std::string to = fmt::format("{}/{}{}", dir_, kEarlierPrefix,
                                  identity::GenerationNumber(manifest_.generation));
     // Use another folder if this one is taken: two independent recoveries can produce the same
@@ -59,24 +87,21 @@ Status Writer::Follow(const raft::Membership& group) {
       to += "-" + std::to_string(manifest_.generation);
     KIWI_RETURN_IF_ERROR(storage::CreateDirectories(to));
     KIWI_RETURN_IF_ERROR(WriteManifest(to, manifest_));
-    for (const std::string& name : ListArchiveFiles(dir_))
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListArchiveFiles(dir_));
+    for (const std::string& name : names)
       KIWI_RETURN_IF_ERROR(storage::Move(dir_ + "/" + name, to + "/" + name));
-    KIWI_RETURN_IF_ERROR(WriteManifest(dir_, {}));
   }
-  manifest_ = {
-      .cluster_id = group.cluster_id, .shard = group.shard, .generation = group.generation};
-  return {};
+  manifest_ = {};
+  return Commit();
 }
 
 void Writer::ContinueAt(raft::LogIndex index) {
-  log_.reset();
+  EndLogFile();
   manifest_.last_index = index;
   manifest_.last_term = 0;
 }
 
-Status Writer::StorePosition() {
-  return manifest_.last_term == 0 ? WriteManifest(dir_, manifest_) : Status();
-}
+Status Writer::StorePosition() { return manifest_.last_term == 0 ? Commit() : Status(); }
 
 Status Writer::Append(std::string_view bytes) {
   KIWI_ASSIGN_OR_RETURN(const Frame frame, ParseFrame(bytes));
@@ -88,36 +113,74 @@ Status Writer::Append(std::string_view bytes) {
                         manifest_.last_index, dir_)};
   }
   KIWI_RETURN_IF_ERROR(StorePosition());
-  if (log_ == nullptr) KIWI_RETURN_IF_ERROR(BeginLogFile());
-  std::string length;
-  PutFixed(&length, static_cast<uint32_t>(bytes.size()));
-  KIWI_RETURN_IF_ERROR(log_->Append(length));
-  KIWI_RETURN_IF_ERROR(log_->Append(bytes));
-  KIWI_RETURN_IF_ERROR(log_->Sync());
-
-  LogFile& file = manifest_.logs.back();
-  file.bytes += length.size() + bytes.size();
-  file.last = manifest_.last_index = head.last_index;
+  std::string record;
+  PutFixed(&record, static_cast<uint32_t>(bytes.size()));
+  record += bytes;
+  KIWI_RETURN_IF_ERROR(InBucket(dir_) ? AppendToBucket(record, head.last_index)
+                                      : AppendToFile(record, head.last_index));
+  manifest_.last_index = head.last_index;
   manifest_.last_term = head.last_term;
   manifest_.last_fingerprint = head.last_fingerprint;
-  if (file.bytes >= kLogFileBytes) log_.reset();
-  return WriteManifest(dir_, manifest_);
+  KIWI_RETURN_IF_ERROR(Commit());
+  // Remove merged pieces a few at a time, so that the archive does not fall behind meanwhile.
+  for (int i = 0; i < 2 && !merged_pieces_.empty(); ++i) {
+    KIWI_RETURN_IF_ERROR(s3::Delete(merged_pieces_.back()));
+    merged_pieces_.pop_back();
+  }
+  return {};
 }
 
-Status Writer::BeginLogFile() {
-  manifest_.logs.push_back({.first = manifest_.last_index + 1});
-  KIWI_ASSIGN_OR_RETURN(log_, files_->Create(manifest_.logs.back().FileName()));
-  return storage::SyncDirectory(dir_);
+Status Writer::AppendToFile(std::string_view record, raft::LogIndex last) {
+  if (log_ == nullptr) {
+    manifest_.logs.push_back({.first = manifest_.last_index + 1});
+    KIWI_ASSIGN_OR_RETURN(log_, files_->Create(manifest_.logs.back().FileName()));
+    KIWI_RETURN_IF_ERROR(storage::SyncDirectory(dir_));
+  }
+  KIWI_RETURN_IF_ERROR(log_->Append(record));
+  KIWI_RETURN_IF_ERROR(log_->Sync());
+  LogFile& file = manifest_.logs.back();
+  file.bytes += record.size();
+  file.last = last;
+  if (file.bytes >= kLogFileBytes) EndLogFile();
+  return {};
 }
 
-std::string Writer::NewBackupPath() const { return dir_ + "/" + kNewBackupName; }
+Status Writer::AppendToBucket(std::string_view record, raft::LogIndex last) {
+  std::vector<LogFile>& logs = manifest_.logs;
+  LogFile object = {.first = manifest_.last_index + 1, .last = last};
+  pieces_bytes_ += record;
+  const bool merges = pieces_ == kPiecesMax || pieces_bytes_.size() >= kLogObjectBytes;
+  for (; merges && pieces_ > 0; --pieces_) {
+    object.first = logs.back().first;
+    merged_pieces_.push_back(layout().PathOf(logs.back()));
+    logs.pop_back();
+  }
+  const std::string_view bytes = merges ? std::string_view(pieces_bytes_) : record;
+  object.bytes = bytes.size();
+  KIWI_RETURN_IF_ERROR(s3::Put(layout().PathOf(object), bytes).status());
+  logs.push_back(object);
+  ++pieces_;
+  if (merges) EndLogFile();
+  return {};
+}
+
+void Writer::EndLogFile() {
+  log_.reset();
+  pieces_ = 0;
+  pieces_bytes_ = std::string();
+}
+
+std::string Writer::NewBackupPath(int64_t unix_ms) const {
+  if (!InBucket(dir_)) return dir_ + "/" + kNewBackupName;
+  return layout().PathOf(Backup{.unix_ms = unix_ms, .stamp = {}});
+}
 
 Status Writer::AddBackup(const Backup& backup) {
   KIWI_RETURN_IF_ERROR(StorePosition());
-  KIWI_RETURN_IF_ERROR(files_->Replace(kNewBackupName, backup.FileName()));
-  log_.reset();  // Begin a new log file, because ExpireBefore removes only whole files.
+  if (!InBucket(dir_)) KIWI_RETURN_IF_ERROR(files_->Replace(kNewBackupName, backup.FileName()));
+  EndLogFile();  // ExpireBefore removes only whole files.
   manifest_.backups.push_back(backup);
-  return WriteManifest(dir_, manifest_);
+  return CommitAndClean();
 }
 
 Status Writer::ExpireBefore(int64_t unix_ms) {
@@ -128,20 +191,40 @@ Status Writer::ExpireBefore(int64_t unix_ms) {
   while (expired > 0 && backups[expired].unix_ms > unix_ms) --expired;
   if (expired > 0) {
     backups.erase(backups.begin(), backups.begin() + static_cast<ptrdiff_t>(expired));
-    log_.reset();
+    EndLogFile();
     std::erase_if(manifest_.logs,
                   [&](const LogFile& log) { return log.last <= backups.front().index; });
-    KIWI_RETURN_IF_ERROR(WriteManifest(dir_, manifest_));
+    return CommitAndClean();
   }
-  return RemoveUnlistedFiles();
+  // Without a lock, an unlisted file may be one that another writer is about to list.
+  if (lock_ == nullptr) return {};
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListArchiveFiles(dir_));
+  return RemoveUnlisted(names);
 }
 
-Status Writer::RemoveUnlistedFiles() {
+Status Writer::Commit() {
+  const Status status = WriteManifest(dir_, manifest_, &etag_);
+  if (status.code() != StatusCode::kBusy) return status;
+  return {StatusCode::kMismatch, "another archiver writes to " + dir_ + ": run only one"};
+}
+
+Status Writer::CommitAndClean() {
+  // List before the commit, which fences any other writer that has stored one of these files.
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListArchiveFiles(layout().folder));
+  KIWI_RETURN_IF_ERROR(Commit());
+  merged_pieces_.clear();
+  return RemoveUnlisted(names);
+}
+
+Status Writer::RemoveUnlisted(const std::vector<std::string>& names) {
+  const Layout stored = layout();
   std::set<std::string> listed;
-  for (const Backup& backup : manifest_.backups) listed.insert(backup.FileName());
-  for (const LogFile& log : manifest_.logs) listed.insert(log.FileName());
-  for (const std::string& name : ListArchiveFiles(dir_)) {
-    if (!listed.contains(name)) KIWI_RETURN_IF_ERROR(files_->Remove(name));
+  for (const Backup& backup : manifest_.backups) listed.insert(stored.NameOf(backup));
+  for (const LogFile& log : manifest_.logs) listed.insert(stored.NameOf(log));
+  for (const std::string& name : names) {
+    if (listed.contains(name)) continue;
+    KIWI_RETURN_IF_ERROR(stored.objects ? s3::Delete(stored.folder + "/" + name)
+                                        : files_->Remove(name));
   }
   return {};
 }

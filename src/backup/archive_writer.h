@@ -1,11 +1,17 @@
 // Writes to an archive. Each change is durable when its method returns, and a crash at any moment
 // leaves a valid archive.
+//
+// In a bucket, each frame first becomes an object of its own, called a piece. From time to time,
+// one larger object replaces the newest pieces, which keeps the manifest small and restores fast.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "backup/manifest.h"
 #include "base/status.h"
@@ -14,11 +20,13 @@
 
 namespace kiwi::backup {
 
-// The class is not thread-safe. After an error it may only be destroyed.
+// The class is not thread-safe. After an error it may only be destroyed. kNetwork means that a
+// bucket has failed, and that a new Writer can continue once the bucket works again.
 class Writer {
  public:
-  // Creates the directory if it is missing, and locks it. Returns kBusy if another writer has the
-  // lock.
+  // `dir` is a location (location.h). Creates a directory if it is missing, and locks it. Returns
+  // kBusy if another writer has the lock. A bucket has no locks: of two writers, one gets kMismatch
+  // from a later call.
   static Result<std::unique_ptr<Writer>> Open(const std::string& dir);
 
   const Manifest& manifest() const { return manifest_; }
@@ -36,8 +44,9 @@ class Writer {
   // archive's last entry, in the same log history.
   Status Append(std::string_view bytes);
 
-  // Returns the path at which the caller must store a durable backup before it calls AddBackup.
-  std::string NewBackupPath() const;
+  // Returns the location at which the caller must store a durable backup before it calls AddBackup.
+  // `unix_ms` must be that of the Backup. Do not call ExpireBefore in between.
+  std::string NewBackupPath(int64_t unix_ms) const;
   Status AddBackup(const Backup& backup);
   // Removes the files that are not needed to restore to `unix_ms` or any later time.
   Status ExpireBefore(int64_t unix_ms);
@@ -47,16 +56,34 @@ class Writer {
   // Stores the position that ContinueAt has set, so that a new archive has its manifest before its
   // first file.
   Status StorePosition();
-  Status BeginLogFile();
-  Status RemoveUnlistedFiles();
+  Layout layout() const { return Layout::ForWriting(dir_, manifest_.generation); }
+  // Turns the current generation into an earlier archive.
+  Status SetAside();
+  // Both store a frame whose last entry is `last`, and add it to manifest_.logs.
+  Status AppendToFile(std::string_view record, raft::LogIndex last);
+  Status AppendToBucket(std::string_view record, raft::LogIndex last);
+  // Makes the next frame begin a new log file.
+  void EndLogFile();
+  Status Commit();
+  // Commits a changed manifest, and removes the files that it does not list.
+  Status CommitAndClean();
+  Status RemoveUnlisted(const std::vector<std::string>& names);
 
   const std::string dir_;
+  Manifest manifest_;
+
+  // Only for a directory.
   std::unique_ptr<storage::Files> files_;
   std::unique_ptr<storage::DirectoryLock> lock_;
-  Manifest manifest_;
   // The open log file, or null if the next frame begins a new file. A new Writer never appends to
   // an existing file, which may end in a torn write.
   std::unique_ptr<storage::FileWriter> log_;
+
+  // Only for a bucket.
+  std::string etag_;   // The ETag of the stored manifest, or empty.
+  size_t pieces_ = 0;  // How many of the last manifest_.logs are yet to be merged.
+  std::string pieces_bytes_;
+  std::vector<std::string> merged_pieces_;  // The URLs of pieces that are yet to be removed.
 };
 
 }  // namespace kiwi::backup

@@ -21,6 +21,7 @@ struct Backup {
   std::string stamp;    // The serving node's build id, feature level and encryption key id.
 
   std::string FileName() const;
+  std::string ObjectName() const;  // Needs only unix_ms.
   static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
   bool operator==(const Backup&) const = default;
 };
@@ -31,6 +32,7 @@ struct LogFile {
   uint64_t bytes = 0;
 
   std::string FileName() const;
+  std::string ObjectName() const;
   static auto Fields(auto& l) { return std::tie(l.first, l.last, l.bytes); }
   bool operator==(const LogFile&) const = default;
 };
@@ -72,18 +74,42 @@ struct Manifest {
 std::string EncodeManifest(const Manifest& manifest);
 Result<Manifest> DecodeManifest(std::string_view bytes);
 
-// Returns kNotFound if `dir` has no manifest.
-Result<Manifest> ReadManifest(const std::string& dir);
-// The manifest is durable when this returns. The caller must hold the directory's lock.
-Status WriteManifest(const std::string& dir, const Manifest& manifest);
+// Below, `dir` is a location (location.h), and a bucket's failures are kNetwork.
+
+// Returns kNotFound if `dir` has no manifest. For a bucket, stores the manifest's ETag in `etag`.
+Result<Manifest> ReadManifest(const std::string& dir, std::string* etag = nullptr);
+// The manifest is durable when this returns. In a directory, the caller must hold the lock. In a
+// bucket, `etag` takes the place of the lock: it holds the ETag of the manifest to replace, or is
+// empty if there is none, and receives the new one. Returns kBusy if it is out of date.
+Status WriteManifest(const std::string& dir, const Manifest& manifest, std::string* etag = nullptr);
+
+// Says where the backups and log files of an archive are. Objects can be neither appended to nor
+// moved. So an archive that is written to a bucket has other names, and keeps each generation in a
+// subfolder from the start. An archive keeps its layout when it is copied to or from a bucket.
+struct Layout {
+  std::string folder;
+  bool objects = false;
+
+  // Returns the layout in which a Writer stores the files of `generation`.
+  static Layout ForWriting(const std::string& dir, uint64_t generation);
+  // Returns the layout of an existing archive.
+  static Result<Layout> Find(const std::string& dir, const Manifest& manifest);
+
+  // `file` is a Backup or a LogFile.
+  std::string NameOf(const auto& file) const {
+    return objects ? file.ObjectName() : file.FileName();
+  }
+  std::string PathOf(const auto& file) const { return folder + "/" + NameOf(file); }
+};
 
 // Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.
-std::vector<std::string> ListArchiveFiles(const std::string& dir);
+Result<std::vector<std::string>> ListArchiveFiles(const std::string& dir);
 // Returns the subfolders that hold the archives of earlier generations. Writer::Follow creates one
 // after each recovery of the cluster.
-std::vector<std::string> ListEarlierArchives(const std::string& dir);
+Result<std::vector<std::string>> ListEarlierArchives(const std::string& dir);
 inline constexpr std::string_view kEarlierPrefix = "generation-";
-// Returns true if `dir` holds an archive, even a damaged one.
+// Returns true if `dir` holds an archive, even a damaged one. Returns false if a bucket fails,
+// so the caller must go on to read `dir` in some way that reports the failure.
 bool IsArchive(const std::string& dir);
 
 }  // namespace kiwi::backup

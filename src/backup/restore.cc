@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "backup/archive_reader.h"
+#include "backup/location.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "keyspace/checkpoint.h"
@@ -26,7 +27,7 @@ namespace {
 
 Result<std::unique_ptr<storage::Files>> OpenBackupFiles(const std::string& folder,
                                                         const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(folder, nullptr));
+  KIWI_ASSIGN_OR_RETURN(auto stored, OpenFolder(folder));
   return storage::WithEncryption(std::move(stored), keys, storage::kBackupBinding);
 }
 
@@ -44,21 +45,30 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
+// Returns true for an error that says nothing about the archive, because a download has failed.
+bool DownloadFailed(const Status& status) {
+  return status.code() == StatusCode::kNetwork || status.code() == StatusCode::kNoSpace;
+}
+
 // Returns the skip decisions in the entries after `index`.
-std::vector<raft::PoisonSkip> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
+Result<std::vector<raft::PoisonSkip>> FindSkippedPoison(const Reader& archive,
+                                                        raft::LogIndex index) {
   std::vector<raft::PoisonSkip> skipped;
-  // Ignore errors: Replayer reports a damaged entry if it gets that far.
-  (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&skipped](const raft::Entry& entry) {
-    if (const auto skip = raft::ReadPoisonSkip(entry)) skipped.push_back(*skip);
-    return Status();
-  });
+  const Status read =
+      archive.ForEachEntry(index + 1, raft::kNoLimit, [&skipped](const raft::Entry& entry) {
+        if (const auto skip = raft::ReadPoisonSkip(entry)) skipped.push_back(*skip);
+        return Status();
+      });
+  // Ignore other errors: Replayer reports a damaged entry if it gets that far.
+  if (DownloadFailed(read)) return read;
   return skipped;
 }
 
 // Fails if the backup contains the effects of a poison record that an operator skipped after the
 // backup was taken.
 Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
-  for (const raft::PoisonSkip& skip : FindSkippedPoison(archive, backup.index)) {
+  KIWI_ASSIGN_OR_RETURN(const auto skipped, FindSkippedPoison(archive, backup.index));
+  for (const raft::PoisonSkip& skip : skipped) {
     if (skip.position.index > backup.index) continue;
     return {StatusCode::kCorruption,
             fmt::format("{} contains the poison record {}, which was skipped later",
@@ -82,12 +92,10 @@ class Replayer {
         keyspace_(*keyspace),
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
-        applier_(keyspace, checkpointer, nullptr, host->clock) {
-    for (const raft::PoisonSkip& skip : FindSkippedPoison(archive, host->meta.index))
-      applier_.SkipPoison(skip);
-  }
+        applier_(keyspace, checkpointer, nullptr, host->clock) {}
 
-  Status Run() {
+  Status Run(const std::vector<raft::PoisonSkip>& skipped) {
+    for (const raft::PoisonSkip& skip : skipped) applier_.SkipPoison(skip);
     applier_.watch().Start();
     while (!reached_) {
       const raft::RecordPosition next{.index = host_.meta.index + 1, .record = 0};
@@ -96,6 +104,7 @@ class Replayer {
         KIWI_RETURN_IF_ERROR(Step(*entry));
         continue;
       }
+      if (DownloadFailed(entry.status())) return entry.status();
       const bool at_end =
           entry.status().code() == StatusCode::kNotFound && host_.meta.index >= end_min_;
       if (target_.position == next || (at_end && target_.empty())) return {};
@@ -182,15 +191,15 @@ Status ChooseBackup(const Reader& archive, const Target& target,
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
     Status status = host.ok() ? CheckFreeOfPoison(archive, *backup) : host.status();
     if (status.ok()) status = take(archive.PathOf(*backup));
-    if (status.ok()) return {};
+    if (status.ok() || DownloadFailed(status)) return status;
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
     if (first_error.ok()) first_error = status;
   }
   KIWI_RETURN_IF_ERROR(first_error);
   std::string why = backups.empty() ? "the archive has no backup yet"
                                     : "the archive has no backup from before that point";
-  for (const std::string& earlier : ListEarlierArchives(archive.dir()))
-    why += "; an earlier generation is in " + earlier;
+  KIWI_ASSIGN_OR_RETURN(const auto generations, ListEarlierArchives(archive.dir()));
+  for (const std::string& earlier : generations) why += "; an earlier generation is in " + earlier;
   return {StatusCode::kNotFound, why};
 }
 
@@ -199,8 +208,9 @@ Status ChooseBackup(const Reader& archive, const Target& target,
 Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                           Clock* clock) {
   Image image;
+  KIWI_ASSIGN_OR_RETURN(const Kind kind, KindOf(source.path));
   KIWI_RETURN_IF_ERROR(
-      source.until.empty() && !storage::IsDirectory(source.path)
+      source.until.empty() && kind != Kind::kFolder
           ? image.LoadBackup(source.path, keys, feature_level).WithContext(source.path)
           : image.LoadArchive(source, keys, feature_level));
   raft::EntryTime& time = image.host_.clock;
@@ -215,7 +225,8 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
 }
 
 Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level) {
-  if (!storage::IsRegularFile(path)) return {StatusCode::kNotFound, "there is no such file"};
+  KIWI_ASSIGN_OR_RETURN(const Kind kind, KindOf(path));
+  if (kind != Kind::kFile) return {StatusCode::kNotFound, "there is no such file"};
   KIWI_ASSIGN_OR_RETURN(const auto files, OpenBackupFiles(storage::ParentPath(path), keys));
   KIWI_ASSIGN_OR_RETURN(const auto file,
                         keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
@@ -229,7 +240,8 @@ Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t fea
 }
 
 Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level) {
-  if (storage::Exists(source.path + "/shard-1")) {
+  KIWI_ASSIGN_OR_RETURN(const Kind first_shard, KindOf(source.path + "/shard-1"));
+  if (first_shard != Kind::kNothing) {
     return {StatusCode::kInvalidArgument,
             source.path + " is a backup of several shards: name one of its files, or restore all " +
                 "with kiwi-ctl recover"};
@@ -241,8 +253,10 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
   KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", source.path, host_.meta.index);
   const std::unique_ptr<storage::Files> unused = storage::OpenMemoryFiles();
   keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
+  KIWI_ASSIGN_OR_RETURN(const auto skipped, FindSkippedPoison(reader, host_.meta.index));
   KIWI_RETURN_IF_ERROR(
-      Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_).Run());
+      Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_)
+          .Run(skipped));
   // Name the image after the restored point, because two restores to that point may begin with
   // different backups.
   name_ =

@@ -351,9 +351,10 @@ class Archiver {
   void BeginBackup() {
     ArchiverOptions options = options_;
     options.cluster = source_.cluster();
+    const int64_t unix_ms = clock_->WallMs();
     backup_ = std::async(std::launch::async, FetchLeadersBackup, std::move(options),
-                         manifest_.generation, writer_.NewBackupPath(),
-                         backup::Backup{.unix_ms = clock_->WallMs(), .stamp = stamp_}, clock_);
+                         manifest_.generation, writer_.NewBackupPath(unix_ms),
+                         backup::Backup{.unix_ms = unix_ms, .stamp = stamp_}, clock_);
   }
 
   Status FinishBackup() {

@@ -7,21 +7,24 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <cinttypes>
 #include <cstdint>
 #include <cstdio>
-#include <fstream>
 #include <functional>
 #include <future>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <sstream>
 #include <thread>
 #include <utility>
 #include <vector>
 
+#include "backup/location.h"
+#include "backup/s3.h"
 #include "base/fields.h"
 #include "base/function_ref.h"
 #include "base/mutex.h"
@@ -49,6 +52,28 @@ Status Incomplete(const Status& why) {
 // A callback that decides whether to accept a backup file; returning an error rejects it. Receives
 // the result of VerifyBackup and the node's shard number (0 if unsharded).
 using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
+
+Status UploadBackupFile(const std::string& path, const std::string& url) {
+  KIWI_ASSIGN_OR_RETURN(const auto file, backup::OpenFile(path));
+  return backup::s3::Upload(url, *file);
+}
+
+// Calls `fetch` with the path of the file that it must write. That path is `location` itself,
+// unless the file has to be uploaded to a bucket.
+Result<BackupSummary> SaveTo(const std::string& location,
+                             FunctionRef<Result<BackupSummary>(const std::string&)> fetch) {
+  if (!backup::InBucket(location)) return fetch(location);
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(location));
+  if (location.ends_with('/') || location.find('/', backup::s3::kScheme.size()) == location.npos)
+    return Status(StatusCode::kInvalidArgument, "name the backup, as in s3://bucket/prefix/name");
+  if (kind != backup::Kind::kNothing)
+    return Status(StatusCode::kInvalidArgument, location + " exists already");
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
+  const std::string path = scratch->path() + "/backup";
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, fetch(path));
+  KIWI_RETURN_IF_ERROR(UploadBackupFile(path, location).WithContext("cannot upload the backup"));
+  return summary;
+}
 
 // Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece of
 // the backup, and the remaining pieces are fetched from `client`. `client` may be null if `reply`
@@ -93,10 +118,12 @@ Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& pa
 }  // namespace
 
 Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys) {
-  storage::NewFile file(path);
-  KIWI_RETURN_IF_ERROR(file.Create());
-  client->SetTimeout(kSlowReplyMs);
-  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, keys, nullptr);
+  return SaveTo(path, [&](const std::string& local) -> Result<BackupSummary> {
+    storage::NewFile file(local);
+    KIWI_RETURN_IF_ERROR(file.Create());
+    client->SetTimeout(kSlowReplyMs);
+    return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, keys, nullptr);
+  });
 }
 
 // --- a folder with all shards ---
@@ -104,10 +131,11 @@ Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const
 namespace {
 
 constexpr char kFolderManifest[] = "/shards";
+constexpr char kShardFilePrefix[] = "shard-";
 constexpr char kFolderHeading[] = "kiwi backup of shards 1";
 
 std::string ShardFile(const std::string& folder, shards::ShardId id) {
-  return fmt::format("{}/shard-{}", folder, id);
+  return fmt::format("{}/{}{}", folder, kShardFilePrefix, id);
 }
 
 struct ShardBackup {
@@ -298,6 +326,9 @@ class FolderFetcher {
     return {StatusCode::kUnavailable, "some slots are in no shard's backup; see kiwi-ctl status"};
   }
 
+  // Prints a line for each shard. Call it once the backup is in its place.
+  void PrintSummary() const { Print(lines_, {{"shards", shards_}}); }
+
  private:
   // Fetches several shards in parallel, to keep the migration hold short.
   Status FetchAll(const Topology& topology) {
@@ -325,21 +356,17 @@ class FolderFetcher {
     return {};
   }
 
-  Status WriteManifest(const shards::SlotMap& slots) const {
-    std::string lines;
-    Json shards = Json::array();
+  Status WriteManifest(const shards::SlotMap& slots) {
     for (const auto& [id, backup] : backups_) {
-      lines += fmt::format("shard {} index={} bytes={} slots={}\n", id, backup.index, backup.bytes,
-                           slots.SlotsOf(id).ToString());
-      shards.push_back({{"id", id},
-                        {"index", backup.index},
-                        {"bytes", backup.bytes},
-                        {"slots", slots.SlotsOf(id).ToString()}});
+      lines_ += fmt::format("shard {} index={} bytes={} slots={}\n", id, backup.index, backup.bytes,
+                            slots.SlotsOf(id).ToString());
+      shards_.push_back({{"id", id},
+                         {"index", backup.index},
+                         {"bytes", backup.bytes},
+                         {"slots", slots.SlotsOf(id).ToString()}});
     }
-    KIWI_RETURN_IF_ERROR(storage::CreateFile(folder_ + kFolderManifest,
-                                             fmt::format("{}\n{}", kFolderHeading, lines)));
-    Print(lines, {{"shards", shards}});
-    return {};
+    return storage::CreateFile(folder_ + kFolderManifest,
+                               fmt::format("{}\n{}", kFolderHeading, lines_));
   }
 
   const ClusterClientOptions& options_;
@@ -347,7 +374,17 @@ class FolderFetcher {
   const BackupKeys keys_;
   Clock* const clock_;
   std::map<shards::ShardId, ShardBackup> backups_;
+  std::string lines_;
+  Json shards_ = Json::array();
 };
+
+// Returns no text if the manifest is missing.
+Result<std::string> ReadFolderManifest(const std::string& folder) {
+  const auto file = backup::OpenFile(folder + kFolderManifest);
+  if (file.status().code() == StatusCode::kNotFound) return std::string();
+  KIWI_RETURN_IF_ERROR(file.status());
+  return (*file)->ReadUpTo(0, (*file)->size());
+}
 
 // Inspects the file that a line of the manifest describes.
 Result<CheckpointReport> CheckListedShard(const std::string& folder, const std::string& line,
@@ -381,8 +418,45 @@ bool MayBeUnfinishedBackup(const std::string& path) {
          });
 }
 
+// Removes the shards' files of an interrupted upload. Fails if anything else is at `url`.
+Status ClearUnfinishedUpload(const std::string& url) {
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(url));
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, backup::ListFolder(url));
+  bool unfinished = kind != backup::Kind::kFile;
+  for (size_t i = 0; unfinished && i < names.size(); ++i) {
+    KIWI_ASSIGN_OR_RETURN(const backup::Kind inner, backup::KindOf(url + "/" + names[i]));
+    unfinished = names[i].starts_with(kShardFilePrefix) && inner == backup::Kind::kFile;
+  }
+  if (!unfinished) return {StatusCode::kInvalidArgument, url + " exists already"};
+  for (const std::string& name : names) KIWI_RETURN_IF_ERROR(backup::s3::Delete(url + "/" + name));
+  return {};
+}
+
+// The manifest goes last, because it marks the backup as complete.
+Status UploadBackupFolder(const std::string& folder, const std::string& url) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(folder));
+  for (const std::string& name : names) {
+    if (name.starts_with(kShardFilePrefix))
+      KIWI_RETURN_IF_ERROR(UploadBackupFile(folder + "/" + name, url + "/" + name));
+  }
+  return UploadBackupFile(folder + kFolderManifest, url + kFolderManifest);
+}
+
+Status FetchFolderToBucket(const ClusterClientOptions& options, const std::string& url,
+                           const BackupKeys& keys, Clock* clock) {
+  KIWI_RETURN_IF_ERROR(ClearUnfinishedUpload(url));
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
+  FolderFetcher fetcher(options, scratch->path(), keys, clock);
+  KIWI_RETURN_IF_ERROR(fetcher.Run().WithContext("no backup was made"));
+  KIWI_RETURN_IF_ERROR(
+      UploadBackupFolder(scratch->path(), url).WithContext("cannot upload the backup"));
+  fetcher.PrintSummary();
+  return {};
+}
+
 Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
                          const BackupKeys& keys, Clock* clock) {
+  if (backup::InBucket(path)) return FetchFolderToBucket(options, path, keys, clock);
   const std::string whole = storage::AbsolutePath(path);
   const std::string partial = whole + storage::kPartialSuffix;
   if (storage::Exists(whole)) return {StatusCode::kInvalidArgument, path + " exists already"};
@@ -404,9 +478,13 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
     if (name == storage::DirectoryLock::kFileName) continue;
     KIWI_RETURN_IF_ERROR(storage::RemoveAll(partial + "/" + name));
   }
-  Status status = FolderFetcher(options, partial, keys, clock).Run();
+  FolderFetcher fetcher(options, partial, keys, clock);
+  Status status = fetcher.Run();
   if (status.ok()) status = storage::Move(partial, whole);
-  if (status.ok()) return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
+  if (status.ok()) {
+    fetcher.PrintSummary();
+    return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
+  }
   (void)storage::RemoveAll(partial);
   return status.WithContext("no backup was made");
 }
@@ -437,8 +515,10 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     return {};
   };
   ClusterClient client(cluster, clock);
-  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary,
-                        FetchFromAny(&client, options.path, options.stale, options.keys, check));
+  const auto fetch = [&](const std::string& path) {
+    return FetchFromAny(&client, path, options.stale, options.keys, check);
+  };
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, SaveTo(options.path, fetch));
   Print(Table({{"path", options.path},
                {"index", std::to_string(summary.index)},
                {"term", std::to_string(summary.term)},
@@ -448,12 +528,17 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
 }
 
 bool IsBackupFolder(const std::string& path) {
-  return storage::Exists(path + kFolderManifest) ||
-         storage::Exists(ShardFile(path, shards::kFirstShard));
+  return std::ranges::any_of(
+      std::array{path + kFolderManifest, ShardFile(path, shards::kFirstShard)},
+      [](const std::string& file) {
+        const Result<backup::Kind> kind = backup::KindOf(file);
+        return kind.ok() && *kind == backup::Kind::kFile;
+      });
 }
 
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
-  std::ifstream manifest(path + kFolderManifest);
+  KIWI_ASSIGN_OR_RETURN(const std::string text, ReadFolderManifest(path));
+  std::istringstream manifest(text);
   std::string line;
   uint64_t cluster_id = 0;
   std::vector<shards::ShardState> states;

@@ -1,6 +1,7 @@
 // `kiwi-ctl backup` saves a cluster to a file, or a sharded cluster to a folder (docs/formats.md,
 // "Backups of shards"). A backup gets its final name only when it is complete, and never overwrites
-// an existing backup.
+// an existing backup. Paths may be locations in a bucket (backup/location.h). A backup for a bucket
+// is verified in a temporary directory, and then uploaded.
 #pragma once
 
 #include <cstdint>
@@ -36,6 +37,7 @@ struct BackupSummary {
 // acknowledged writes.
 Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys);
 
+// Returns false if a bucket fails, like backup::IsArchive.
 bool IsBackupFolder(const std::string& path);
 // Verifies the backup folder of a sharded cluster, and prints a line for each shard. Fails unless
 // all files load, match the manifest, and together cover all slots.

@@ -152,7 +152,8 @@ Status CheckKeysOpen(const OfflineSource& source) {
   if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
   if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
   if (!backup::IsArchive(source.path)) return StoppedNode::Open(source).status();
-  for (const std::string& earlier : backup::ListEarlierArchives(source.path))
+  KIWI_ASSIGN_OR_RETURN(const auto generations, backup::ListEarlierArchives(source.path));
+  for (const std::string& earlier : generations)
     KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = earlier, .log_dir = {}, .keys = source.keys}));
   KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
                         backup::Reader::Open(source.path, source.keys));

@@ -22,6 +22,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/location.h"
 #include "base/build.h"
 #include "base/log.h"
 #include "base/process.h"
@@ -917,7 +918,7 @@ class CommandLine {
     });
     backup
         ->add_option("file", backup_.path,
-                     "A new local file, or a new directory for a sharded cluster")
+                     "A new file, a new directory for shards, or s3://BUCKET/NAME")
         ->required();
     backup->add_flag("--local", backup_.local, "Save only the shard of --node, into a file");
     backup->add_flag("--stale", backup_.stale,
@@ -949,7 +950,8 @@ class CommandLine {
                 return Archive(archiver_);
               });
             });
-    command->add_option("dir", archiver_.dir, "The local directory of the archive")->required();
+    command->add_option("dir", archiver_.dir, "A local directory, or s3://BUCKET/PREFIX")
+        ->required();
     const auto add_duration = [command](const char* name, int64_t* seconds, const char* help) {
       const std::map<std::string, int64_t> units = {
           {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86'400}};
@@ -973,7 +975,13 @@ class CommandLine {
   CLI::App* AddOnFiles(const char* name, const char* description, const char* source,
                        std::function<Status()> run) {
     CLI::App* const command = Add(&app_, name, description, [this, offline = std::move(run)] {
-      return WithKeys([&offline] { return RunOffline(offline); });
+      return WithKeys([&] {
+        return RunOffline([&] {
+          // Report a bucket's failure before it can be mistaken for another kind of source.
+          KIWI_RETURN_IF_ERROR(backup::KindOf(source_.path).status());
+          return offline();
+        });
+      });
     });
     command->add_option("source", source_.path, source)->required();
     command->add_option("--log-dir", source_.log_dir, "The node's log, if it was moved or copied")

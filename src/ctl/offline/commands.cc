@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "backup/archive_reader.h"
+#include "backup/location.h"
 #include "backup/target.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
@@ -295,14 +296,17 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
                              {"time", backup::FormatUtc(backup.unix_ms)},
                              {"stamp", backup.stamp}}));
     const Status listed = reader.ReadHost(backup).status();
+    if (listed.code() == StatusCode::kNetwork) return listed;
     faults->Add(listed);
     if (listed.ok()) CheckCheckpoint(source, reader.PathOf(backup), faults);
   }
   for (const backup::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
   for (const backup::LogFile& log : manifest.logs) {
-    faults->Add(reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
+    const Status read = reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
       return ForEachCommand(entry, [](const LoggedCommand&) { return Status(); });
-    }));
+    });
+    if (read.code() == StatusCode::kNetwork) return read;
+    faults->Add(read);
   }
   return {};
 }
@@ -610,6 +614,8 @@ Status CopyCheckpoint(const storage::Files& files, storage::NewFile* to) {
 }  // namespace
 
 Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup) {
+  if (backup::InBucket(backup))
+    return {StatusCode::kInvalidArgument, "salvage writes to a local file, not to a bucket"};
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
   KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(scratch->path(), nullptr));
   const auto files =

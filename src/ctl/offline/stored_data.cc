@@ -7,11 +7,11 @@
 
 #include <array>
 #include <csignal>
-#include <cstdlib>
 #include <optional>
 #include <utility>
 #include <vector>
 
+#include "backup/location.h"
 #include "base/hash.h"
 #include "cluster/shards/log/shard_state.h"
 #include "ctl/output.h"
@@ -38,9 +38,8 @@ constexpr char kNoScratchSpace[] = "no space for temporary files (set TMPDIR to 
 }  // namespace
 
 Result<std::unique_ptr<ScratchDir>> ScratchDir::Create() {
-  const char* const chosen = std::getenv("TMPDIR");
-  const std::string parent = chosen != nullptr && *chosen != '\0' ? chosen : "/tmp";
-  Result<std::string> path = storage::CreateTemporaryDirectory(parent + "/kiwi-ctl-");
+  Result<std::string> path =
+      storage::CreateTemporaryDirectory(backup::TemporaryFolder() + "/kiwi-ctl-");
   if (!path.ok()) return path.status().WithContext(kNoScratchSpace);
   return std::unique_ptr<ScratchDir>(new ScratchDir(*std::move(path)));
 }
@@ -104,11 +103,17 @@ Status WithOriginalPath(const Status& error, const std::string& copy, const std:
 
 }  // namespace
 
-bool OfflineSource::IsDirectory() const { return storage::IsDirectory(path); }
+bool OfflineSource::IsDirectory() const {
+  const Result<backup::Kind> kind = backup::KindOf(path);
+  return kind.ok() && *kind == backup::Kind::kFolder;
+}
 
 Result<std::unique_ptr<StoppedNode>> StoppedNode::Open(const OfflineSource& source) {
   const std::string& dir = source.path;
-  if (!source.IsDirectory()) return Status(StatusCode::kNotFound, dir + " is not a directory");
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(dir));
+  if (backup::InBucket(dir)) return Status(StatusCode::kNotFound, dir + " is no archive");
+  if (kind != backup::Kind::kFolder)
+    return Status(StatusCode::kNotFound, dir + " is not a directory");
   std::unique_ptr<StoppedNode> node(new StoppedNode);
   KIWI_ASSIGN_OR_RETURN(node->lock_, storage::DirectoryLock::TakeForReading(dir));
   KIWI_ASSIGN_OR_RETURN(std::optional<datadir::DataLabel> label, datadir::ReadDataLabel(dir));
@@ -212,7 +217,8 @@ namespace {
 Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
                                                       const std::string& name,
                                                       std::unique_ptr<ScratchDir>* copy) {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Files> files, storage::OpenFiles(folder, nullptr));
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Files> files, backup::OpenFolder(folder));
+  if (backup::InBucket(folder)) return files;
   KIWI_ASSIGN_OR_RETURN(const std::string database, storage::DatabaseFolderOf(*files, name));
   if (database.empty()) return files;
   KIWI_ASSIGN_OR_RETURN(*copy, ScratchDir::Create());
@@ -226,8 +232,10 @@ Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
 Result<StoredCheckpoint> OpenAndCheckEnds(const std::string& path,
                                           const std::shared_ptr<const storage::Keyring>& keys,
                                           storage::FileOwner owner) {
-  if (!storage::Exists(path)) return Status(StatusCode::kNotFound, "No such file or directory");
-  if (!storage::IsRegularFile(path)) return Status(StatusCode::kNotFound, "it is not a file");
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(path));
+  if (kind == backup::Kind::kNothing && !storage::Exists(path))
+    return Status(StatusCode::kNotFound, "No such file or directory");
+  if (kind != backup::Kind::kFile) return Status(StatusCode::kNotFound, "it is not a file");
   StoredCheckpoint checkpoint;
   KIWI_ASSIGN_OR_RETURN(auto stored, OpenUnchanged(storage::ParentPath(path),
                                                    storage::FileName(path), &checkpoint.copy));
@@ -298,8 +306,7 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
 Result<std::optional<CheckpointReport>> VerifyBackup(
     const std::string& path, const std::shared_ptr<const storage::Keyring>& keys) {
   if (keys->source().empty()) {
-    KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
-    KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
+    KIWI_ASSIGN_OR_RETURN(const auto file, backup::OpenFile(path));
     KIWI_ASSIGN_OR_RETURN(const storage::KeyId key, storage::VerifySealedFile(*file));
     if (key != storage::kNoKey) return std::optional<CheckpointReport>();
   }

@@ -57,7 +57,7 @@ struct OfflineSource {
   std::string log_dir;  // If empty, the directory in which the node last kept its log.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 
-  bool IsDirectory() const;
+  bool IsDirectory() const;  // Also true for a prefix in a bucket that answers.
 };
 
 // The data directory of a stopped node. While this object exists, no server can start on the

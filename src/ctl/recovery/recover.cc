@@ -23,6 +23,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/location.h"
 #include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
@@ -152,12 +153,13 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   std::vector<std::string> origins;
   for (const std::string& from : options.from) {
     KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, backup::ListFolder(from));
     if (!IsBackupFolder(from)) {
       origins.push_back(from);
       continue;
     }
     KIWI_RETURN_IF_ERROR(CheckBackupFolder(from, options.keys));
-    for (const std::string& name : storage::NamesIn(from)) {
+    for (const std::string& name : names) {
       if (name.starts_with("shard-")) origins.push_back(from + "/" + name);
     }
   }
@@ -200,7 +202,8 @@ Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Ta
                      .state = commands::LoadShardState(image.keyspace().records())};
   for (int db = 1; db < image.keyspace().databases(); ++db)
     file.has_other_databases |= image.db(db).size() != 0;
-  if (!storage::IsDirectory(origin)) return file;
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(origin));
+  if (kind != backup::Kind::kFolder) return file;
   file.path = fmt::format("{}/replayed-{}", scratch_->path(), ++saved_);
   KIWI_RETURN_IF_ERROR(image.Save(file.path, options_->keys));
   return file;

@@ -1,0 +1,546 @@
+// libcurl signs the requests, but version 7.88 leaves parts of the canonical request to its caller.
+// So this file encodes the path, sorts and encodes the query, gives every parameter an equals sign,
+// and supplies the hash of the body. It also never suppresses a header such as Expect, because
+// libcurl would sign the header without sending it.
+#include "backup/s3.h"
+
+#include <curl/curl.h>
+#include <expat.h>
+#include <openssl/evp.h>
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <array>
+#include <cctype>
+#include <chrono>
+#include <cstdlib>
+#include <fstream>
+#include <map>
+#include <memory>
+#include <set>
+#include <sstream>
+#include <thread>
+#include <utility>
+
+#include "base/numbers.h"
+#include "base/random.h"
+#include "base/text.h"
+
+namespace kiwi::backup::s3 {
+namespace {
+
+using TextMap = std::map<std::string, std::string>;
+
+// --- settings ---
+
+struct Settings {
+  std::string key_id;
+  std::string secret;
+  std::string session_token;
+  std::string region;
+  std::string endpoint;  // Empty for AWS.
+  std::string ca_bundle;
+};
+
+std::string Variable(const char* name, const std::string& fallback = "") {
+  const char* const value = std::getenv(name);
+  return value != nullptr && *value != '\0' ? value : fallback;
+}
+
+std::string Trimmed(std::string_view text) {
+  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
+  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
+  return std::string(text);
+}
+
+// Adds the entries of one section of an AWS file to `entries`. inih cannot read these files,
+// because a session token exceeds its line length.
+void ReadSection(const std::string& path, const std::string& section, TextMap* entries) {
+  std::ifstream file(path);
+  bool inside = false;
+  for (std::string line; std::getline(file, line);) {
+    line = Trimmed(line);
+    if (line.starts_with('[')) inside = line.starts_with("[" + section + "]");
+    if (const size_t equals = line.find('='); inside && equals != std::string::npos)
+      (*entries)[AsciiLower(Trimmed(line.substr(0, equals)))] = Trimmed(line.substr(equals + 1));
+  }
+}
+
+Result<Settings> ReadSettings() {
+  const std::string folder = Variable("HOME") + "/.aws/";
+  const std::string profile = Variable("AWS_PROFILE", "default");
+  const std::string credentials = Variable("AWS_SHARED_CREDENTIALS_FILE", folder + "credentials");
+  TextMap stored;
+  ReadSection(Variable("AWS_CONFIG_FILE", folder + "config"),
+              profile == "default" ? profile : "profile " + profile, &stored);
+  ReadSection(credentials, profile, &stored);
+  stored.emplace("region", "us-east-1");
+
+  const bool from_files = Variable("AWS_ACCESS_KEY_ID").empty();
+  const auto credential = [&](const std::string& name) {
+    return from_files ? stored[name] : Trimmed(Variable(AsciiUpper(name).c_str()));
+  };
+  Settings settings = {
+      .key_id = credential("aws_access_key_id"),
+      .secret = credential("aws_secret_access_key"),
+      .session_token = credential("aws_session_token"),
+      .region = Variable("AWS_REGION", Variable("AWS_DEFAULT_REGION", stored["region"])),
+      .endpoint =
+          Variable("AWS_ENDPOINT_URL_S3", Variable("AWS_ENDPOINT_URL", stored["endpoint_url"])),
+      .ca_bundle = Variable("AWS_CA_BUNDLE", stored["ca_bundle"])};
+  while (settings.endpoint.ends_with('/')) settings.endpoint.pop_back();
+  if (!settings.key_id.empty() && !settings.secret.empty()) return settings;
+  return Status(StatusCode::kNetwork,
+                fmt::format("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
+                            "add the profile {} to {}",
+                            profile, credentials));
+}
+
+// --- encodings ---
+
+std::string PercentEncoded(std::string_view text) {
+  std::string encoded;
+  for (const char c : text) {
+    const auto byte = static_cast<unsigned char>(c);
+    const bool plain = std::isalnum(byte) != 0 || c == '-' || c == '.' || c == '_' || c == '~';
+    encoded += plain ? std::string(1, c) : fmt::format("%{:02X}", byte);
+  }
+  return encoded;
+}
+
+// Returns no bytes if OpenSSL lacks the algorithm, as it lacks MD5 in FIPS mode.
+std::vector<unsigned char> Digest(std::string_view bytes, const EVP_MD* algorithm) {
+  std::vector<unsigned char> digest(EVP_MAX_MD_SIZE);
+  unsigned size = 0;
+  if (EVP_Digest(bytes.data(), bytes.size(), digest.data(), &size, algorithm, nullptr) != 1)
+    size = 0;
+  digest.resize(size);
+  return digest;
+}
+
+std::string Sha256Hex(std::string_view bytes) {
+  std::string hex;
+  for (const unsigned char byte : Digest(bytes, EVP_sha256())) hex += fmt::format("{:02x}", byte);
+  return hex;
+}
+
+std::string Md5Base64(std::string_view bytes) {
+  const std::vector<unsigned char> digest = Digest(bytes, EVP_md5());
+  std::array<unsigned char, 32> text{};
+  const int size = EVP_EncodeBlock(text.data(), digest.data(), static_cast<int>(digest.size()));
+  return {text.begin(), text.begin() + size};
+}
+
+// The elements of an XML document, each with its path, such as "/Error/Code". A malformed document
+// has no elements.
+class Xml {
+ public:
+  explicit Xml(std::string_view document) {
+    const std::unique_ptr<XML_ParserStruct, decltype(&XML_ParserFree)> parser(
+        XML_ParserCreate(nullptr), XML_ParserFree);
+    XML_SetUserData(parser.get(), this);
+    XML_SetElementHandler(parser.get(), OnStart, OnEnd);
+    XML_SetCharacterDataHandler(parser.get(), OnText);
+    // A slow reply begins with white space, which keeps the connection alive.
+    const std::string text = Trimmed(document);
+    if (XML_Parse(parser.get(), text.data(), static_cast<int>(text.size()), 1) != XML_STATUS_OK)
+      elements_.clear();
+  }
+
+  std::vector<std::string> All(const std::string& path) const {
+    std::vector<std::string> texts;
+    for (auto [at, end] = elements_.equal_range(path); at != end; ++at) texts.push_back(at->second);
+    return texts;
+  }
+  std::string Text(const std::string& path) const {
+    return Has(path) ? elements_.find(path)->second : "";
+  }
+  bool Has(const std::string& path) const { return elements_.contains(path); }
+
+ private:
+  static void OnStart(void* self, const char* name, const char** /*attributes*/) {
+    Xml& xml = *static_cast<Xml*>(self);
+    xml.path_.append("/").append(name);
+    xml.text_.clear();
+  }
+  static void OnText(void* self, const char* text, int size) {
+    static_cast<Xml*>(self)->text_.append(text, static_cast<size_t>(size));
+  }
+  static void OnEnd(void* self, const char* /*name*/) {
+    Xml& xml = *static_cast<Xml*>(self);
+    xml.elements_.emplace(xml.path_, std::exchange(xml.text_, {}));
+    xml.path_.erase(xml.path_.rfind('/'));
+  }
+
+  std::multimap<std::string, std::string> elements_;
+  std::string path_;
+  std::string text_;
+};
+
+// --- requests ---
+
+constexpr long kConnectTimeoutS = 10;
+constexpr long kStallTimeoutS = 30;
+constexpr uint64_t kAttemptsDefault = 8;
+constexpr std::chrono::milliseconds kFirstPause(100);
+constexpr std::chrono::milliseconds kPauseMax(5000);
+constexpr int kStallsMax = 2;
+// Identifies the request that has written an object.
+constexpr char kWriteIdHeader[] = "x-amz-meta-kiwi-write";
+
+struct ObjectName {
+  std::string bucket;
+  std::string key;           // Without leading, trailing or repeated slashes.
+  std::string encoded_path;  // "/" and the key, or empty for the bucket itself.
+};
+
+Result<ObjectName> ParseUrl(const std::string& url) {
+  ObjectName name;
+  std::istringstream parts(url.substr(kScheme.size()));
+  std::getline(parts, name.bucket, '/');
+  if (name.bucket.empty() || PercentEncoded(name.bucket) != name.bucket)
+    return Status(StatusCode::kInvalidArgument, "expected a URL such as s3://bucket/prefix");
+  for (std::string part; std::getline(parts, part, '/');) {
+    if (part.empty()) continue;
+    name.key += (name.key.empty() ? "" : "/") + part;
+    name.encoded_path += "/" + PercentEncoded(part);
+  }
+  return name;
+}
+
+struct Request {
+  std::string method;
+  std::string url;
+  TextMap query = {};
+  TextMap headers = {};
+  std::string_view body = "";
+};
+
+struct Response {
+  CURLcode transfer = CURLE_OK;
+  long status = 0;
+  TextMap headers;  // Names are in lower case.
+  std::string body;
+  std::string code;     // S3's name for the error, such as NoSuchKey.
+  std::string failure;  // Empty after a success.
+
+  bool Transient() const {
+    if (transfer != CURLE_OK) {
+      return transfer != CURLE_PEER_FAILED_VERIFICATION && transfer != CURLE_SSL_CACERT_BADFILE &&
+             transfer != CURLE_URL_MALFORMAT && transfer != CURLE_UNSUPPORTED_PROTOCOL;
+    }
+    constexpr std::array<std::string_view, 6> kCodes = {
+        "BadDigest",      "ConditionalRequestConflict", "InternalError", "SlowDown",
+        "RequestTimeout", "XAmzContentSHA256Mismatch"};
+    return (status >= 500 && status != 501) || status == 408 || status == 429 ||
+           std::ranges::count(kCodes, code) != 0;
+  }
+  bool Missing() const { return status == 404 && code != "NoSuchBucket" && transfer == CURLE_OK; }
+  Status ToStatus(const std::string& url) const {
+    return failure.empty() ? Status() : Status(StatusCode::kNetwork, url + ": " + failure);
+  }
+};
+
+std::string HttpUrl(const Settings& settings, const ObjectName& name, const TextMap& query) {
+  const std::string aws = fmt::format("s3.{}.amazonaws.com{}", settings.region,
+                                      settings.region.starts_with("cn-") ? ".cn" : "");
+  std::string url;
+  // AWS's certificates do not cover the host names of buckets that contain a dot.
+  if (settings.endpoint.empty() && name.bucket.find('.') == std::string::npos) {
+    url = "https://" + name.bucket + "." + aws + (name.key.empty() ? "/" : "");
+  } else {
+    url = (settings.endpoint.empty() ? "https://" + aws : settings.endpoint) + "/" + name.bucket;
+  }
+  url += name.encoded_path;
+  char separator = '?';
+  for (const auto& [parameter, value] : query)
+    url += std::exchange(separator, '&') + parameter + "=" + PercentEncoded(value);
+  return url;
+}
+
+using HeaderList = std::unique_ptr<curl_slist, decltype(&curl_slist_free_all)>;
+
+HeaderList HeadersOf(const Request& request, const Settings& settings) {
+  TextMap headers = request.headers;
+  headers["x-amz-content-sha256"] = Sha256Hex(request.body);
+  headers["x-amz-security-token"] = settings.session_token;
+  if (request.method == "PUT") headers["content-md5"] = Md5Base64(request.body);
+  if (request.method.starts_with('P')) headers["content-type"] = "application/octet-stream";
+  curl_slist* list = nullptr;
+  for (const auto& [name, value] : headers) {
+    if (!value.empty()) list = curl_slist_append(list, (name + ": " + value).c_str());
+  }
+  return {list, curl_slist_free_all};
+}
+
+size_t OnBody(char* bytes, size_t /*unit*/, size_t size, void* response) {
+  static_cast<Response*>(response)->body.append(bytes, size);
+  return size;
+}
+
+size_t OnHeader(char* bytes, size_t /*unit*/, size_t size, void* response) {
+  const std::string_view line(bytes, size);
+  if (const size_t colon = line.find(':'); colon != std::string_view::npos) {
+    static_cast<Response*>(response)->headers[AsciiLower(line.substr(0, colon))] =
+        Trimmed(line.substr(colon + 1));
+  }
+  return size;
+}
+
+void SetConnectionOptions(CURL* curl, const Settings& settings) {
+  curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, ("aws:amz:" + settings.region + ":s3").c_str());
+  curl_easy_setopt(curl, CURLOPT_USERNAME, settings.key_id.c_str());
+  curl_easy_setopt(curl, CURLOPT_PASSWORD, settings.secret.c_str());
+  if (!settings.ca_bundle.empty()) {
+    curl_easy_setopt(curl, CURLOPT_CAINFO, settings.ca_bundle.c_str());
+    curl_easy_setopt(curl, CURLOPT_CAPATH, static_cast<const char*>(nullptr));
+  }
+  curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
+  curl_easy_setopt(curl, CURLOPT_DEFAULT_PROTOCOL, "https");
+  curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, static_cast<long>(CURL_HTTP_VERSION_1_1));
+  curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
+  curl_easy_setopt(curl, CURLOPT_USERAGENT, "kiwi");
+  curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
+  curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT, kConnectTimeoutS);
+  curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, 1L);
+  curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME, kStallTimeoutS);
+}
+
+// Fills in `code` and `failure` from the reply of the server.
+void ReadFailure(const Request& request, Response* response) {
+  const bool accepted = response->status / 100 == 2;
+  // The completion of an upload can fail after the server has sent the status 200.
+  if (accepted && request.method != "POST") return;
+  const Xml xml(response->body);
+  if (accepted && !xml.Has("/Error")) return;
+  constexpr size_t kMessageBytesMax = 300;
+  response->code = xml.Text("/Error/Code");
+  response->failure = fmt::format("the object store answers HTTP {}", response->status);
+  if (!response->code.empty()) {
+    response->failure +=
+        " " + Printable(response->code + ": " + xml.Text("/Error/Message"), kMessageBytesMax);
+  }
+  const std::string& region = response->headers["x-amz-bucket-region"];
+  if (response->status == 401 || response->status == 403) {
+    response->failure += " (check the credentials and their permissions)";
+  } else if (!region.empty() && (response->status == 301 || response->status == 400)) {
+    response->failure += " (the bucket needs AWS_REGION=" + region + ")";
+  }
+}
+
+Result<Response> SendOnce(const Request& request) {
+  KIWI_ASSIGN_OR_RETURN(const ObjectName name, ParseUrl(request.url));
+  KIWI_ASSIGN_OR_RETURN(const Settings settings, ReadSettings());
+  // Each thread keeps its handle, and with it the connection.
+  thread_local const std::unique_ptr<CURL, decltype(&curl_easy_cleanup)> handle(curl_easy_init(),
+                                                                                curl_easy_cleanup);
+  CURL* const curl = handle.get();
+  if (curl == nullptr) return Status(StatusCode::kNetwork, "cannot initialise libcurl");
+  Response response;
+  std::array<char, CURL_ERROR_SIZE> error{};
+  const HeaderList headers = HeadersOf(request, settings);
+  SetConnectionOptions(curl, settings);
+  curl_easy_setopt(curl, CURLOPT_URL, HttpUrl(settings, name, request.query).c_str());
+  curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers.get());
+  curl_easy_setopt(curl, CURLOPT_NOBODY, request.method == "HEAD" ? 1L : 0L);
+  if (request.method.starts_with('P')) {
+    curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE,
+                     static_cast<curl_off_t>(request.body.size()));
+    curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request.body.data());
+  }
+  curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request.method.c_str());
+  curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, OnBody);
+  curl_easy_setopt(curl, CURLOPT_WRITEDATA, &response);
+  curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, OnHeader);
+  curl_easy_setopt(curl, CURLOPT_HEADERDATA, &response);
+  curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, error.data());
+  response.transfer = curl_easy_perform(curl);
+  curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &response.status);
+  curl_easy_reset(curl);
+
+  if (response.transfer == CURLE_OK) {
+    ReadFailure(request, &response);
+    return response;
+  }
+  response.failure = fmt::format(
+      "cannot reach the object store: {}{}",
+      error[0] != '\0' ? error.data() : curl_easy_strerror(response.transfer),
+      response.transfer == CURLE_PEER_FAILED_VERIFICATION ? " (AWS_CA_BUNDLE names the CA)" : "");
+  return response;
+}
+
+// Sends the request until it succeeds, fails for good, or has used up its attempts. Returns the
+// last response, also if that is a failure.
+Result<Response> Send(const Request& request) {
+  uint64_t attempts = 0;
+  if (!ParseUint64(Variable("AWS_MAX_ATTEMPTS"), &attempts)) attempts = kAttemptsDefault;
+  int stalls = 0;
+  for (auto pause = kFirstPause;; pause = std::min(2 * pause, kPauseMax), --attempts) {
+    Result<Response> response = SendOnce(request);
+    if (!response.ok()) return response.status().WithContext(request.url);
+    if (response->transfer == CURLE_OPERATION_TIMEDOUT) ++stalls;
+    if (!response->Transient() || attempts <= 1 || stalls == kStallsMax) return response;
+    std::this_thread::sleep_for(pause);
+  }
+}
+
+// Like Send, but returns a failure as an error.
+Result<Response> Call(const Request& request) {
+  KIWI_ASSIGN_OR_RETURN(Response response, Send(request));
+  KIWI_RETURN_IF_ERROR(response.ToStatus(request.url));
+  return response;
+}
+
+Status MalformedReply(const std::string& url) {
+  return {StatusCode::kNetwork, url + ": the reply is not that of an S3 server"};
+}
+
+// --- writes ---
+
+const std::string& ProcessId() {
+  static const std::string id = fmt::format("{:016x}", EntropySeed());
+  return id;
+}
+
+std::string NewWriteId() { return fmt::format("{}-{:016x}", ProcessId(), EntropySeed()); }
+
+// Sends the request that makes an object visible, on the condition that Put describes. If the
+// reply to a successful attempt is lost, the retry fails that condition. The object's `write_id`
+// tells this case from a conflict.
+Result<std::string> Publish(Request request, const std::string& write_id,
+                            const std::optional<std::string>& expected_etag) {
+  const char* const condition = expected_etag == "" ? "if-none-match" : "if-match";
+  if (expected_etag) request.headers[condition] = expected_etag->empty() ? "*" : *expected_etag;
+  KIWI_ASSIGN_OR_RETURN(Response response, Send(request));
+  if (response.status == 501 && request.headers.erase(condition) != 0) {
+    KIWI_ASSIGN_OR_RETURN(response, Send(request));
+  }
+  if (response.failure.empty()) return response.headers["etag"];
+  if (response.status != 412 && !response.Missing()) return response.ToStatus(request.url);
+
+  KIWI_ASSIGN_OR_RETURN(Response found, Send({.method = "HEAD", .url = request.url}));
+  if (!found.failure.empty()) return response.ToStatus(request.url);
+  const std::string& writer = found.headers[kWriteIdHeader];
+  if (writer == write_id) return found.headers["etag"];
+  if (writer.starts_with(ProcessId()))
+    return Status(StatusCode::kNetwork, request.url + ": an earlier write has arrived late");
+  return Status(StatusCode::kBusy, request.url + " was written by another process");
+}
+
+constexpr uint64_t kPartBytesMin = 8 << 20;
+constexpr uint64_t kPartsMax = 10'000;
+
+Status UploadParts(const std::string& url, const storage::FileReader& file,
+                   const std::string& upload_id, const std::string& write_id) {
+  const uint64_t part_bytes = std::max(kPartBytesMin, file.size() / kPartsMax + 1);
+  std::string parts;
+  for (uint64_t offset = 0; offset < file.size(); offset += part_bytes) {
+    const std::string number = std::to_string(offset / part_bytes + 1);
+    KIWI_ASSIGN_OR_RETURN(const std::string bytes, file.ReadUpTo(offset, part_bytes));
+    KIWI_ASSIGN_OR_RETURN(Response response,
+                          Call({.method = "PUT",
+                                .url = url,
+                                .query = {{"partNumber", number}, {"uploadId", upload_id}},
+                                .body = bytes}));
+    parts += fmt::format("<Part><PartNumber>{}</PartNumber><ETag>{}</ETag></Part>", number,
+                         response.headers["etag"]);
+  }
+  const std::string body = "<CompleteMultipartUpload>" + parts + "</CompleteMultipartUpload>";
+  KIWI_RETURN_IF_ERROR(
+      Publish({.method = "POST", .url = url, .query = {{"uploadId", upload_id}}, .body = body},
+              write_id, "")
+          .status());
+  // The status 200 precedes the outcome, so a reply that was cut short looks like a success.
+  return Call({.method = "HEAD", .url = url}).status();
+}
+
+}  // namespace
+
+Result<Download> Get(const std::string& url, uint64_t offset, uint64_t size) {
+  Request request = {.method = "GET", .url = url};
+  if (size != 0) request.headers["range"] = fmt::format("bytes={}-{}", offset, offset + size - 1);
+  KIWI_ASSIGN_OR_RETURN(Response response, Send(request));
+  if (response.Missing()) return Status(StatusCode::kNotFound, url + " does not exist");
+  if (response.status == 416) return Download();  // The object has no byte at `offset`.
+  KIWI_RETURN_IF_ERROR(response.ToStatus(url));
+  Download download = {.bytes = std::move(response.body), .etag = response.headers["etag"]};
+  download.object_bytes = download.bytes.size();
+  if (response.status != 206 && offset == 0) return download;
+  const std::string& range = response.headers["content-range"];
+  if (!range.starts_with(fmt::format("bytes {}-", offset)) ||
+      !ParseUint64(range.substr(range.find('/') + 1), &download.object_bytes) ||
+      download.bytes.size() != std::min(size, download.object_bytes - offset)) {
+    return MalformedReply(url);
+  }
+  return download;
+}
+
+Result<bool> Exists(const std::string& url) {
+  KIWI_ASSIGN_OR_RETURN(const ObjectName name, ParseUrl(url));
+  if (name.key.empty()) return false;
+  KIWI_ASSIGN_OR_RETURN(const Response response, Send({.method = "HEAD", .url = url}));
+  if (response.Missing()) return false;
+  KIWI_RETURN_IF_ERROR(response.ToStatus(url));
+  return true;
+}
+
+Result<std::vector<std::string>> List(const std::string& url) {
+  const Result<ObjectName> name = ParseUrl(url);
+  if (!name.ok()) return name.status().WithContext(url);
+  const std::string prefix = name->key.empty() ? "" : name->key + "/";
+  Request request = {.method = "GET",
+                     .url = std::string(kScheme) + name->bucket,
+                     .query = {{"delimiter", "/"}, {"list-type", "2"}, {"prefix", prefix}}};
+  std::set<std::string> names;
+  for (;;) {
+    KIWI_ASSIGN_OR_RETURN(const Response response, Call(request));
+    const Xml page(response.body);
+    if (!page.Has("/ListBucketResult")) return MalformedReply(url);
+    for (const char* const path :
+         {"/ListBucketResult/Contents/Key", "/ListBucketResult/CommonPrefixes/Prefix"}) {
+      for (const std::string& key : page.All(path)) {
+        if (key.size() > prefix.size())
+          names.insert(key.substr(prefix.size(), key.find('/', prefix.size()) - prefix.size()));
+      }
+    }
+    if (page.Text("/ListBucketResult/IsTruncated") != "true")
+      return std::vector<std::string>(names.begin(), names.end());
+    const std::string next = page.Text("/ListBucketResult/NextContinuationToken");
+    if (next.empty()) return MalformedReply(url);
+    request.query["continuation-token"] = next;
+  }
+}
+
+Result<std::string> Put(const std::string& url, std::string_view bytes,
+                        const std::optional<std::string>& expected_etag) {
+  const std::string write_id = NewWriteId();
+  return Publish(
+      {.method = "PUT", .url = url, .headers = {{kWriteIdHeader, write_id}}, .body = bytes},
+      write_id, expected_etag);
+}
+
+Status Upload(const std::string& url, const storage::FileReader& file) {
+  if (file.size() <= kPartBytesMin) {
+    KIWI_ASSIGN_OR_RETURN(const std::string bytes, file.ReadUpTo(0, file.size()));
+    return Put(url, bytes, "").status();
+  }
+  const std::string write_id = NewWriteId();
+  KIWI_ASSIGN_OR_RETURN(const Response begun, Call({.method = "POST",
+                                                    .url = url,
+                                                    .query = {{"uploads", ""}},
+                                                    .headers = {{kWriteIdHeader, write_id}}}));
+  const std::string upload_id = Xml(begun.body).Text("/InitiateMultipartUploadResult/UploadId");
+  if (upload_id.empty()) return MalformedReply(url);
+  const Status status = UploadParts(url, file, upload_id, write_id);
+  // The parts of an unfinished upload are invisible, but take up space.
+  if (!status.ok())
+    (void)SendOnce({.method = "DELETE", .url = url, .query = {{"uploadId", upload_id}}});
+  return status;
+}
+
+Status Delete(const std::string& url) {
+  KIWI_ASSIGN_OR_RETURN(const Response response, Send({.method = "DELETE", .url = url}));
+  return response.Missing() ? Status() : response.ToStatus(url);
+}
+
+}  // namespace kiwi::backup::s3
