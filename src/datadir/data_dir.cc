@@ -93,6 +93,8 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
       disk->label_.repairing || (disk->unopened_ && !disk->unopened_->uninitialized());
   disk->loss_marked_ = disk->label_.repairing ||
                        (disk->shutdown_marker_ && disk->shutdown_marker_->log_maybe_truncated());
+  disk->crashed_unsynced_ = disk->shutdown_marker_ && disk->shutdown_marker_->running() &&
+                            disk->shutdown_marker_->log_maybe_truncated();
   disk->loaded_.state_options = StateOptionsOf(options, disk->disk_id_);
   disk->loaded_.vote_maybe_lost = disk->label_.repairing;
   disk->loaded_.found_damage = !opened.ok();
@@ -152,7 +154,8 @@ Status DataDir::OpenData(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(AdoptCheckpoint(options, checkpoint));
   KIWI_RETURN_IF_ERROR(CompleteDataLabel(PlaceOf(options), &label_));
   remembered_ = NewerMembership(remembered_, initial_.membership);
-  if (std::exchange(identity_.pending, false)) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
+  const bool took_token = std::exchange(identity_.pending, false);
+  if (took_token) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
   KIWI_LOG(kInfo, "state loaded applied={} ms={}", loaded_index_,
            (clock_->MonotonicNs() - start_ns) / 1'000'000);
   if (label_.repairing && initial_.membership.voters.empty()) {
@@ -165,7 +168,8 @@ Status DataDir::OpenData(const DataDirOptions& options) {
       surviving_checkpoint_.reset();
   }
   staged_name_.clear();
-  KIWI_RETURN_IF_ERROR(staged_.Remove());
+  if (took_token || !storage::Exists(dir_ + "/" + kJobFileName))
+    KIWI_RETURN_IF_ERROR(staged_.Remove());
   if (!persistent_) return {};
   for (const std::string& name : ListStateDirs(dir_)) {
     if (name == loaded_.store->name()) continue;
@@ -528,6 +532,7 @@ identity::NodeView DataDir::Describe(const raft::Member& self, const raft::NodeS
     view.disk = status.membership.voters.empty() ? identity::Disk::kEmpty : identity::Disk::kIntact;
     view.membership = NewerMembership(status.membership, remembered_);
     view.maybe_short = status.log_maybe_truncated;
+    view.lost_unsynced = view.maybe_short && crashed_unsynced_ && !repairing_;
     view.diverged = status.diverged;
     view.distrusted = state_diverged;
     view.leader = status.leader;

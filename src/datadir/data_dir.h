@@ -238,6 +238,7 @@ class DataDir {
   // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The disk records that this node must not vote.
+  bool crashed_unsynced_ = false;  // Open found a machine crash whose loss raft.fsync accepts.
   // Set if label_.repairing is set, or if the damage cannot be repaired.
   std::atomic<bool> repairing_{false};
   std::unique_ptr<raft::DurableLog> log_;

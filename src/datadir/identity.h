@@ -23,6 +23,8 @@
 namespace kiwi::datadir {
 
 inline constexpr char kIdentityFileName[] = "identity";
+// Exists while the node takes part in a recovery (cluster/recovery/job_service.h).
+inline constexpr char kJobFileName[] = "recovery-job";
 
 struct Identity {
   uint64_t disk = 0;

@@ -256,14 +256,15 @@ bool Engine::CheckLossMark() {
   if (node_->leader() != raft::kNoNode) advised_ns_ = now_ns;
   if (advised_ns_ != 0 && now_ns - advised_ns_ < kAdviceIntervalNs) return false;
   advised_ns_ = now_ns;
-  KIWI_LOG(kError,
-           "this node may have lost acknowledged writes: {}. It neither votes nor leads until a "
-           "leader has caught it up, and no leader is known node={}. If a majority of the nodes is "
-           "in this state, none can lead. To continue with the remaining data, run "
-           "kiwi-ctl recover",
-           disk_->repairing() ? "its files were damaged"
-                              : "the machine has restarted, and raft.fsync was not always",
-           node_->id());
+  KIWI_LOG(
+      kError,
+      "this node may have lost acknowledged writes: {}. It neither votes nor leads until a "
+      "leader has caught it up, and no leader is known node={}. If a majority of the nodes is "
+      "in this state, none can lead. After machine crashes, the nodes recover by themselves once "
+      "all voters run. Otherwise, to continue with the remaining data, run kiwi-ctl recover",
+      disk_->repairing() ? "its files were damaged"
+                         : "the machine has restarted, and raft.fsync was not always",
+      node_->id());
   return false;
 }
 

@@ -114,6 +114,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
            .sentinel_name = options.sentinel.master_name,
            .request_restart = hooks.request_restart,
            .check_conditions = [this](health::ConditionList& out) { conditions.Check(out); }}),
+      recovery_job(local_node(), &membership.identity),
       span_exporter(options.tracing, &Spans()),
       monitoring(options.metrics,
                  {.local = local_node(),

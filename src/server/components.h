@@ -18,6 +18,7 @@
 #include "cluster/membership/cluster.h"
 #include "cluster/membership/cluster_config.h"
 #include "cluster/membership/services.h"
+#include "cluster/recovery/job_service.h"
 #include "commands/core/server_view.h"
 #include "monitoring/services.h"
 #include "net/loop_pool.h"
@@ -109,6 +110,7 @@ struct Components {
   PoolAutoscaler autoscaler;
   replicas::DataFileMaker data_files;
   membership::Services membership;
+  recovery::JobService recovery_job;
   monitoring::OtlpExporter span_exporter;
   monitoring::Services monitoring;
   ApplyDispatcher apply_dispatcher;

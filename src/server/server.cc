@@ -26,6 +26,7 @@ bool HasOtherVoters(Components& parts) {
 }
 
 Status MeetPeers(Components& parts) {
+  parts.recovery_job.Load();
   parts.membership.identity.Start(parts.hooks.request_restart);
   return parts.cluster ? parts.cluster->Start() : Status();
 }
@@ -168,6 +169,7 @@ Status Server::StartComponents() {
   }
   if (!listens) KIWI_RETURN_IF_ERROR(MeetPeers(parts_));
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
+  KIWI_RETURN_IF_ERROR(parts_.recovery_job.Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(parts_.hooks.request_restart));
   KIWI_RETURN_IF_ERROR(parts_.backups.key_watch.Start());
   KIWI_RETURN_IF_ERROR(
@@ -232,6 +234,7 @@ void Server::Stop() {
   }
   parts_.membership.health.Stop();
   parts_.conditions.Stop();
+  parts_.recovery_job.Stop();
   if (parts_.cluster) parts_.cluster->Stop();
   // Closing the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Close();

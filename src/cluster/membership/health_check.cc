@@ -331,7 +331,10 @@ void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& 
          local_.engine->disk().repairing()
              ? "this node has lost data on its disk, and waits for a majority of intact members to "
                "elect a leader that repairs it"
-             : "no leader is known"),
+         : status.log_maybe_truncated ? "this node's machine has crashed with unsynced writes, so "
+                                        "it does not vote; once all "
+                                        "voters run with intact disks, they recover by themselves"
+                                      : "no leader is known"),
       {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms});
   list_.Check(kCatchingUp, If(in_service && !caught_up && !loading && !no_quorum,
                               "no leader has confirmed yet that this node's data are current"));

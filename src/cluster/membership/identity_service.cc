@@ -203,6 +203,11 @@ std::string IdentityService::DescribeForeignCaller() const {
          " belongs to another cluster or shard, and calls this node as one of its members";
 }
 
+void IdentityService::NoteJob(std::string note) {
+  MutexLock lock(mu_);
+  job_note_ = std::move(note);
+}
+
 NodeView IdentityService::View() const {
   NodeView view = OwnView();
   if (shard_view_) view.shard = shard_view_(view.disk == identity::Disk::kIntact);
@@ -228,6 +233,7 @@ void IdentityService::UpdateGate(const NodeView& self) {
                ", and its own cluster is empty; if that was created by mistake, stop this node, "
                "empty its data directory, and start it again"};
   }
+  if (now.state != State::kServing && !job_note_.empty()) now = {now.state, job_note_};
   if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
   local_.gate->Set(request::ClientGate::kIdentity, now);
@@ -337,8 +343,9 @@ void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
     return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
   }
   // Answer Hello on this thread instead of the admin thread. Otherwise, two nodes' admin threads
-  // could deadlock, each waiting for the other's answer.
-  if (std::holds_alternative<identity::Hello>(*request))
+  // could deadlock, each waiting for the other's answer. ReadJob reports on that thread's work.
+  if (std::holds_alternative<identity::Hello>(*request) ||
+      std::holds_alternative<identity::ReadJob>(*request))
     return reply(EncodeIdentityReply(Serve(*request)));
   const bool posted = local_.cluster->admin().Post(
       [this, reply, request = *std::move(request)] { reply(EncodeIdentityReply(Serve(request))); });
@@ -349,7 +356,11 @@ std::vector<Result<std::string>> IdentityService::CallEach(std::span<const Addre
                                                            const identity::Request& request) {
   if (addresses.size() == 1 && addresses.front() == AddressOf(self_)) return {Serve(request)};
   if (remote_) return remote_->CallEach(addresses, request);
-  return {addresses.size(), local_.RequireCluster().status()};
+  std::vector<Result<std::string>> replies;
+  for (const Address& address : addresses)
+    replies.push_back(address == AddressOf(self_) ? Serve(request)
+                                                  : local_.RequireCluster().status());
+  return replies;
 }
 
 Result<std::string> IdentityService::Serve(const identity::Request& request) {
@@ -378,6 +389,9 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
     if (restarting_) return Restarting();
     return Encode(view);
   }
+  if (std::holds_alternative<identity::StoreJob>(request) ||
+      std::holds_alternative<identity::ReadJob>(request))
+    return serve_job_(request);
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
   if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
     return AsReply(fence->IsStaleFor(OwnView())

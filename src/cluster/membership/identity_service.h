@@ -50,6 +50,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void SetIntroductionHandler(std::function<void(std::span<const identity::Whereabouts>)> note) {
     note_whereabouts_ = std::move(note);
   }
+  // `serve` answers StoreJob, for which it may block, and ReadJob, for which it must not.
+  void SetJobHandler(std::function<Result<std::string>(const identity::Request&)> serve) {
+    serve_job_ = std::move(serve);
+  }
   // Call this after starting the Raft node, and before starting the transport. `restart` requests a
   // clean restart of the process.
   void Start(std::function<void()> restart);
@@ -71,6 +75,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Describes the other cluster that has recently called this member as one of its own. Returns an
   // empty string if there is none.
   std::string DescribeForeignCaller() const KIWI_EXCLUDES(mu_);
+
+  // While `note` is not empty and the node refuses clients, it gives `note` as the reason, and no
+  // other advice. Never blocks.
+  void NoteJob(std::string note) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
   // Returns this node's description of itself, as sent to other nodes and to kiwi-ctl. Never waits
@@ -131,6 +139,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
   std::function<void(std::span<const identity::Whereabouts>)> note_whereabouts_;
+  std::function<Result<std::string>(const identity::Request&)> serve_job_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
   // The node started uninitialized, and can become a member without an operator.
@@ -154,6 +163,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   int64_t called_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   identity::Condition uninitialized_ KIWI_GUARDED_BY(mu_) = {identity::State::kUninitialized,
                                                              "this node has no data"};
+  std::string job_note_ KIWI_GUARDED_BY(mu_);
   identity::Condition logged_ KIWI_GUARDED_BY(mu_);
   int64_t logged_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };

@@ -22,6 +22,7 @@
 #include "cluster/shards/core/generation.h"
 #include "ctl/cluster_client.h"
 #include "ctl/output.h"
+#include "raft/identity/job.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -268,7 +269,7 @@ Status ChangeAddresses(const RaftAccessOptions& options) {
   return {};
 }
 
-void IntroduceNodes(identity::Nodes& nodes, const ClusterSurvey& cluster) {
+void IntroduceNodes(identity::Nodes& nodes, const recovery::ClusterSurvey& cluster) {
   std::vector<Surveyed> all;
   for (const auto& [id, group] : cluster.groups) std::ranges::copy(group.nodes, back_inserter(all));
   if (const Result<RunningMembers> members = FindRunningMembers(all); members.ok())

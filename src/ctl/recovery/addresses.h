@@ -10,7 +10,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "ctl/recovery/survey.h"
+#include "cluster/recovery/survey.h"
+#include "ctl/recovery/raft_access.h"
 #include "raft/identity/protocol.h"
 
 namespace kiwi::ctl {
@@ -31,6 +32,6 @@ Status ChangeAddresses(const RaftAccessOptions& options);
 
 // Introduces the current members in `cluster` to each other, and does not wait for them to meet.
 // Does nothing if one member runs at two addresses.
-void IntroduceNodes(identity::Nodes& nodes, const ClusterSurvey& cluster);
+void IntroduceNodes(identity::Nodes& nodes, const recovery::ClusterSurvey& cluster);
 
 }  // namespace kiwi::ctl

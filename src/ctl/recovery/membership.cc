@@ -16,6 +16,7 @@
 #include "ctl/output.h"
 #include "ctl/progress.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/job.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {

@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "ctl/recovery/survey.h"
+#include "ctl/recovery/raft_access.h"
 
 namespace kiwi::ctl {
 

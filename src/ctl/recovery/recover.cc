@@ -1,8 +1,8 @@
 // A recovery ends one generation of a shard, that is, one Raft group with its log, and starts the
-// next (raft/identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the
-// operator's consent, and carry out the plans. The last phase first tries every step that can fail
-// while the old generation still serves. Only then does it fence the old disks, which stops them
-// from acknowledging writes.
+// next (raft/identity/recovery.h). It has five phases: survey the nodes, plan each shard, get the
+// operator's consent, stage the data, and commit a job, which the nodes finish
+// (raft/identity/job.h). Staging tries every step that can fail while the old generation still
+// serves, so an interruption before the commit changes nothing.
 //
 // A shard that starts from backups or archives gets one file, which Sources builds slot by slot,
 // because slots may have moved between shards since the backup. A cluster without shards counts as
@@ -27,22 +27,25 @@
 #include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "cluster/recovery/plan.h"
+#include "cluster/recovery/survey.h"
 #include "cluster/shards/core/state.h"
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
 #include "commands/core/feature_level.h"
 #include "commands/keys/dump.h"
 #include "commands/scripting/lua/interpreter.h"
-#include "commands/shared_state.h"
 #include "ctl/backup.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
+#include "ctl/progress.h"
 #include "ctl/recovery/addresses.h"
-#include "ctl/recovery/survey.h"
+#include "ctl/recovery/watch.h"
 #include "ctl/status.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "raft/core/confchange.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/job.h"
 #include "raft/identity/recovery.h"
 #include "storage/fs/filesystem.h"
 
@@ -51,6 +54,10 @@ namespace kiwi::ctl {
 // --- the data of the new generation ---
 
 namespace {
+
+using recovery::ClusterSurvey;
+using recovery::Group;
+using recovery::SourceFile;
 
 // Where a recovered shard gets the keys of each of its slots from.
 struct SlotSources {
@@ -71,16 +78,20 @@ class Sources {
 
   // All files come from the same cluster, and each from a different shard.
   const std::vector<SourceFile>& files() const { return files_; }
-  // Returns true if the backups come from a different cluster than the one that `group` belongs to.
-  bool IsForeign(const raft::Membership& group) const;
+  // Returns the size in memory of the largest data that Stage has built.
+  uint64_t staged_bytes() const { return staged_bytes_; }
 
+  // Chooses the source of each slot in `owned`. `held` are the slots of the surviving node.
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
-                             const Survivor& survivor);
+                             const shards::SlotSet& held);
+  // Returns true if Stage reads the data of the surviving node, which change until it is fenced.
+  bool NeedsSurvivor(const SlotSources& slots) const {
+    return files_.empty() || !slots.kept.empty();
+  }
   // Builds one backup file with the shard's new data, uploads it to the donor (the first initial
-  // member), and stores the file's name in plan->record. Requires a source file or a surviving
-  // node.
-  Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
-               identity::RecoveryPlan* plan);
+  // member), and returns the file's name there. Requires a source file or a surviving node.
+  Result<std::string> Stage(identity::Nodes& nodes, const SlotSources& slots, bool foreign,
+                            const identity::RecoveryPlan& plan);
 
  private:
   explicit Sources(const RecoverOptions* options) : options_(options) {}
@@ -94,6 +105,7 @@ class Sources {
   std::vector<SourceFile> files_;
   // Each shard's archive, replayed to its end. Filled on demand.
   std::map<shards::ShardId, SourceFile> ends_;
+  uint64_t staged_bytes_ = 0;
   int saved_ = 0;  // A counter for naming the files in scratch_.
 };
 
@@ -105,10 +117,13 @@ Status Download(identity::Nodes& nodes, const Address& node, const std::string& 
   KIWI_RETURN_IF_ERROR(nodes.Call(node, identity::StageOwn{}).status());
   storage::NewFile file(path, storage::NewFile::IfExists::kReplace);
   KIWI_RETURN_IF_ERROR(file.Create());
+  ProgressBar bar;
   for (uint64_t offset = 0;;) {
     KIWI_ASSIGN_OR_RETURN(const std::string piece, nodes.Call(node, identity::ReadStaged{offset}));
     if (piece.empty()) return file.Commit();
     KIWI_RETURN_IF_ERROR(file.Append(piece));
+    bar.Show(fmt::format("{} read from {}", DescribeSize(static_cast<int64_t>(offset)),
+                         node.ToString()));
     offset += piece.size();
   }
 }
@@ -117,7 +132,9 @@ Status Download(identity::Nodes& nodes, const Address& node, const std::string& 
 Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
   KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
+  ProgressBar bar;
   for (uint64_t offset = 0;;) {
+    bar.Show("staging the data at " + node.ToString(), offset, file->size());
     std::string piece(identity::kStagedPieceBytes, '\0');
     KIWI_ASSIGN_OR_RETURN(const size_t size, file->Read(offset, piece.size(), piece.data()));
     piece.resize(size);
@@ -214,30 +231,26 @@ Result<Image> Sources::Load(const std::string& path, bool keep_ttl) const {
                      commands::SupportedFeatureLevel(), &SystemClock());
 }
 
-bool Sources::IsForeign(const raft::Membership& group) const {
-  return !files_.empty() && files_.front().meta.membership.cluster_id != group.cluster_id;
-}
-
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
-                                    const Survivor& survivor) {
+                                    const SlotSet& held) {
   // Take each slot from the file that owns it at the highest epoch. A file in which the slot was
   // still migrating in ranks lowest. The "shard ids" in `copies` are 1-based indexes into files_.
   shards::SlotMap copies;
   for (shards::ShardId at = 1; at <= files_.size(); ++at) {
     const shards::ShardState& state = files_[at - 1].state;
-    copies.Assign(SlotsHeld(state), at, 1);
+    copies.Assign(recovery::SlotsHeld(state), at, 1);
     for (const shards::SlotMap::Run& run : state.directory.slots.runs())
       copies.Assign(SlotSet(run.range) & state.owned, at, run.epoch + 2);
   }
   SlotSources slots = {.emptied = owned};
-  const auto take = [&slots](const SlotSet& held) {
-    SlotSet taken = slots.emptied & held;
+  const auto take = [&slots](const SlotSet& offered) {
+    SlotSet taken = slots.emptied & offered;
     slots.emptied = slots.emptied - taken;
     return taken;
   };
   for (shards::ShardId at = 1; at <= files_.size(); ++at)
     slots.of_file.push_back(take(copies.SlotsOf(at)));
-  if (!options_->empty) slots.kept = take(survivor.slots);
+  if (!options_->empty) slots.kept = take(held);
   for (const SourceFile& file : files_) {
     if (slots.emptied.empty() || file.path == file.origin ||
         !identity::SameShard(file.meta.membership, group)) {
@@ -246,7 +259,7 @@ Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet
     if (!ends_.contains(group.shard)) {
       KIWI_ASSIGN_OR_RETURN(ends_[group.shard], ReadFile(file.origin, {}));
     }
-    slots.later = take(SlotsHeld(ends_[group.shard].state));
+    slots.later = take(recovery::SlotsHeld(ends_[group.shard].state));
   }
   return slots;
 }
@@ -269,7 +282,6 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
 
   const Part& first = parts.front();
   KIWI_ASSIGN_OR_RETURN(Image image, Load(first.path, first.keep_ttl));
-  if (IsForeign(group)) image.ForgetShard();
   // Remove the old shard state. A command in the bootstrap record sets the new one.
   image.keyspace().records().Remove(commands::kShardRecord);
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
@@ -290,21 +302,27 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   return image;
 }
 
-Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
-                      identity::RecoveryPlan* plan) {
-  const raft::Membership& group = plan->record.membership;
+Result<std::string> Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, bool foreign,
+                                   const identity::RecoveryPlan& plan) {
   const std::string fetched = scratch_->path() + "/survivor";
-  if (files_.empty() || !slots.kept.empty()) {
-    const Address& node = survivor.node->address;
+  if (NeedsSurvivor(slots)) {
+    const identity::Surveyed* const survivor = recovery::FindSurvivor(plan.initial_members).node;
+    if (survivor == nullptr)
+      return Status(StatusCode::kUnavailable, "no node has its data any more");
+    const Address& node = survivor->address;
     KIWI_RETURN_IF_ERROR(
         Download(nodes, node, fetched).WithContext("cannot read the data of " + node.ToString()));
   }
-  KIWI_ASSIGN_OR_RETURN(Image image, Assemble(group, slots, fetched));
   const std::string built = scratch_->path() + "/built";
-  KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
-  const Address& donor = plan->initial_members.front().address;
-  const Result<std::string> name = Upload(nodes, donor, built);
-  if (name.ok()) plan->record.staged = *name;
+  {
+    KIWI_ASSIGN_OR_RETURN(Image image, Assemble(plan.record.membership, slots, fetched));
+    if (foreign) image.ForgetShard();
+    staged_bytes_ = std::max<uint64_t>(staged_bytes_, image.keyspace().memory_bytes());
+    KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
+  }
+  const Address& donor = plan.initial_members.front().address;
+  Result<std::string> name = Upload(nodes, donor, built);
+  if (name.ok()) return name;
   return name.status().WithContext(donor.ToString() + " did not accept the data");
 }
 
@@ -322,11 +340,6 @@ constexpr int64_t kPatienceMs = 2000;
 constexpr auto kDrawEntropy = [] { return EntropySeed(); };
 
 Status RefuseRecovery(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
-
-bool Serves(const Group& group) {
-  return identity::CanContinue(group.nodes, group.known) &&
-         group.CheckedIn().state != identity::State::kNeedsRecovery;
-}
 
 std::string NameNode(const raft::Member& member) {
   const std::string id =
@@ -391,11 +404,35 @@ bool MayHaveContinued(const Group& group, const RecoveryPlan& plan) {
          !plan.absent.empty();
 }
 
-// The recovery of one shard.
-struct Job {
+// Describes the recovery that the flags ask for. Equal titles mean that a command is repeated.
+std::string TitleOf(const RecoverOptions& options) {
+  std::string title = options.from.empty() ? "the recovery" : "the restore";
+  if (options.shard != 0) title += " of " + ShardName(options.shard);
+  if (!options.from.empty()) title += fmt::format(" from {}", fmt::join(options.from, " and "));
+  if (options.from_node != 0) title += fmt::format(" from node {}", options.from_node);
+  if (const std::string until = options.until_index + options.until_time; !until.empty())
+    title += " until " + until;
+  if (options.keep_ttl) title += " with the TTLs of then";
+  if (options.empty) title += " without keys";
+  if (!options.password_file.empty()) title += " with a new password";
+  return title;
+}
+
+void PrintRecovered(const identity::Job& job, bool sharded) {
+  for (const identity::JobPart& part : job.parts) {
+    const ShardId id = part.fence.successor.shard;
+    const uint64_t number = GenerationNumber(part.generation());
+    Print(
+        fmt::format("{}: generation {} serves\n", sharded ? ShardName(id) : "the cluster", number),
+        Listed("recovered", {{"shard", id}, {"generation", number}}));
+  }
+}
+
+// The plan for one shard.
+struct ShardPlan {
   identity::RecoveryRequest request;
   RecoveryPlan plan;
-  std::optional<shards::GenerationStart> start;  // Only with shards.
+  recovery::ShardStart start;  // Valid until the next survey.
   shards::SlotSet owned;
   SlotSources slots;
   shards::SlotSet arriving;  // Slots that were migrating in, and whose incoming copies are dropped.
@@ -407,21 +444,32 @@ struct Job {
 
 class Recovery {
  public:
-  // The objects passed by pointer must outlive this object.
+  // The objects passed by pointer must outlive this object. `unfinished` is the title of a stored
+  // job that this recovery replaces, or empty.
   Recovery(RaftAccessOptions* access_options, const RecoverOptions* options, RaftAccess access,
-           Sources sources, std::string password)
+           Sources sources, std::string password, std::string unfinished)
       : access_options_(*access_options),
         options_(*options),
         access_(std::move(access)),
         nodes_(*access_.nodes),
         sources_(std::move(sources)),
         password_(std::move(password)),
-        lost_(options->lost) {}
+        unfinished_(std::move(unfinished)),
+        context_{.contacts = access_.addresses, .files = sources_.files(), .lost = options->lost} {
+    const std::vector<SourceFile>& files = context_.files;
+    const ShardId of_file = files.size() == 1 ? files.front().meta.membership.shard : 0;
+    context_.newcomers_shard = options_.shard != 0 ? options_.shard : of_file;
+    if (password_.empty()) return;
+    context_.new_users = {
+        acl::MakeSetUserCommand(acl::kDefaultUser, {},
+                                {"reset", "on", ">" + password_, "~*", "&*", "+@all"}),
+        acl::MakeUsersCommand(acl::kReplaceUsersCommand, {})};
+  }
 
   Status Run() {
     const Status surveyed = RetryWhileBusy(kPatienceMs, [this]() -> Status {
       KIWI_RETURN_IF_ERROR(Survey());
-      const auto serves = [](const auto& group) { return Serves(group.second); };
+      const auto serves = [](const auto& group) { return group.second.Serves(); };
       return std::ranges::all_of(cluster_.groups, serves) ? Status()
                                                           : Status(StatusCode::kBusy, "");
     });
@@ -435,18 +483,20 @@ class Recovery {
       return {};
     }
     if (options_.waive) return Waive(shards.front());
-    lost_.insert(lost_.end(), shards.begin(), shards.end());
-    std::vector<Job> jobs(shards.size());
-    for (size_t i = 0; i < jobs.size(); ++i) {
+    context_.lost.insert(context_.lost.end(), shards.begin(), shards.end());
+    std::vector<ShardPlan> parts(shards.size());
+    for (size_t i = 0; i < parts.size(); ++i) {
       KIWI_RETURN_IF_ERROR(
-          Plan(cluster_.groups.at(shards[i]), &jobs[i]).WithContext(Label(shards[i])));
-      Describe(jobs[i]);
+          Plan(cluster_.groups.at(shards[i]), &parts[i]).WithContext(Label(shards[i])));
+      Describe(parts[i]);
     }
-    for (const Job& job : jobs) planned_ = planned_ | job.owned;
+    for (const ShardPlan& part : parts) planned_ = planned_ | part.owned;
     if (replaces_keys()) facts_ += planned_.ToString();
     DescribeLeftSlots(shards);
+    if (!unfinished_.empty())
+      ShowLine("note", "this replaces " + unfinished_ + ", which is unfinished");
     KIWI_RETURN_IF_ERROR(AskConsent());
-    return CarryOut(jobs);
+    return CarryOut(parts);
   }
 
  private:
@@ -455,15 +505,12 @@ class Recovery {
   // Returns true if --from names a backup folder, which covers all slots, even those of shards that
   // were added later.
   bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
-  std::string Label(ShardId id) const {
-    return cluster_.groups.size() == 1 && id == shards::kFirstShard ? "the cluster" : ShardName(id);
-  }
+  std::string Label(ShardId id) const { return cluster_.sharded() ? ShardName(id) : "the cluster"; }
 
   Status Survey() {
-    const std::vector<SourceFile>& files = sources_.files();
-    const ShardId of_file = files.size() == 1 ? files.front().meta.membership.shard : 0;
-    KIWI_ASSIGN_OR_RETURN(cluster_, SurveyCluster(nodes_, access_.addresses, files,
-                                                  options_.shard != 0 ? options_.shard : of_file));
+    KIWI_ASSIGN_OR_RETURN(cluster_,
+                          recovery::SurveyCluster(nodes_, context_.contacts, context_.files,
+                                                  context_.newcomers_shard));
     return {};
   }
 
@@ -475,8 +522,8 @@ class Recovery {
     if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
     // When setting a new password, restart all shards so that any intruder is disconnected.
     if (!password_.empty()) return true;
-    if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
-    return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
+    if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !group.Serves();
+    return options_.shard != 0 || context_.IsForeign(group.known) || restores_all() ||
            std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
              return file.meta.membership.shard == id;
            });
@@ -505,14 +552,14 @@ class Recovery {
     std::vector<ShardId> shards;
     for (const auto& [id, group] : cluster_.groups) {
       const uint64_t number = GenerationNumber(group.Generation());
-      const bool done = Serves(group) || (number <= options_.generation && !AwaitsItsTurn(group));
+      const bool done = group.Serves() || (number <= options_.generation && !AwaitsItsTurn(group));
       if (!IsWanted(id, group) || (HasEnded(cluster_, options_) && done)) continue;
       const bool too_early = number < options_.generation && !several && HasAnyData(group);
       if (too_early || (options_.generation != 0 && number > options_.generation)) {
         return RefuseRecovery(
             fmt::format("{} is in generation {}, not {}", Label(id), number, options_.generation));
       }
-      if (Serves(group) && !NamesCluster(group)) {
+      if (group.Serves() && !NamesCluster(group)) {
         return RefuseRecovery(
             "the named nodes are uninitialized, and a running cluster has contacted them: name one "
             "of its nodes to recover it");
@@ -526,7 +573,7 @@ class Recovery {
   bool NamesCluster(const Group& group) const {
     const auto has_disk = [this](const Address& at) { return cluster_.HasDiskAt(at); };
     return std::ranges::any_of(access_.addresses, has_disk) ||
-           (!sources_.files().empty() && !sources_.IsForeign(group.known));
+           (!sources_.files().empty() && !context_.IsForeign(group.known));
   }
 
   // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is
@@ -572,34 +619,34 @@ class Recovery {
                           "; start that node, or read the plan without --yes");
   }
 
-  Status Plan(const Group& group, Job* job) {
+  Status Plan(const Group& group, ShardPlan* part) {
     const bool from_file = !options_.from.empty() || (options_.empty && HasAnyData(group));
-    job->request = {.group = group.known,
-                    .source = from_file        ? Source::kFile
-                              : options_.empty ? Source::kNothing
-                                               : Source::kSurvivors,
-                    .donor = options_.from_node,
-                    .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
+    part->request = {.group = group.known,
+                     .source = from_file        ? Source::kFile
+                               : options_.empty ? Source::kNothing
+                                                : Source::kSurvivors,
+                     .donor = options_.from_node,
+                     .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
     // Trust --generation if it is later than any generation found by the survey. After all disks
     // are lost, only the operator may know the latest one.
     if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
-      job->request.group.generation =
+      part->request.group.generation =
           group.Generation() + ((options_.generation - known) << identity::kGenerationRandomBits);
     }
-    KIWI_ASSIGN_OR_RETURN(job->plan,
-                          identity::PlanRecovery(job->request, group.nodes, kDrawEntropy));
+    KIWI_ASSIGN_OR_RETURN(part->plan,
+                          identity::PlanRecovery(part->request, group.nodes, kDrawEntropy));
     if (options_.generation != 0 && options_.yes)
-      KIWI_RETURN_IF_ERROR(CheckNotRunBefore(group, job->plan));
+      KIWI_RETURN_IF_ERROR(CheckNotRunBefore(group, part->plan));
     std::map<uint64_t, std::string> disks;
-    for (const identity::Surveyed& initial_member : job->plan.initial_members) {
+    for (const identity::Surveyed& initial_member : part->plan.initial_members) {
       const std::string at = initial_member.address.ToString();
       if (const auto [other, is_new] = disks.emplace(initial_member.view->self.disk_id, at);
           !is_new && initial_member.view->last_index != 0) {
         return RefuseRecovery(at + " and " + other->second + " have copies of one disk: stop one");
       }
-      KIWI_RETURN_IF_ERROR(CheckInitialMember(*initial_member.view, job->group()).WithContext(at));
+      KIWI_RETURN_IF_ERROR(CheckInitialMember(*initial_member.view, part->group()).WithContext(at));
     }
-    return PlanSlots(job->plan, shards::SlotSet::All(), job);
+    return PlanSlots(shards::SlotSet::All(), part);
   }
 
   Status CheckInitialMember(const identity::NodeView& node, const raft::Membership& group) const {
@@ -621,22 +668,18 @@ class Recovery {
     return {};
   }
 
-  // Decides where the keys of each of the job's slots come from. Slots outside `replaceable` keep
+  // Decides where the keys of each of the shard's slots come from. Slots outside `replaceable` keep
   // their present keys.
-  Status PlanSlots(const RecoveryPlan& plan, const shards::SlotSet& replaceable, Job* job) {
-    const raft::Membership& group = plan.record.membership;
-    const bool own_log = job->request.source == Source::kSurvivors;
-    const Survivor survivor = FindSurvivor(
-        std::span(plan.initial_members).first(own_log ? 1 : plan.initial_members.size()));
-    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
-    job->owned =
-        job->start ? job->start->directory.slots.SlotsOf(group.shard) : shards::SlotSet::All();
-    const shards::SlotSet retained = (job->owned - replaceable) & survivor.slots;
-    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - retained, survivor));
-    job->slots.kept = job->slots.kept | retained;
-    if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
-    job->ceded = survivor.slots - survivor.arriving - job->owned;
-    if (own_log && !job->start) job->slots.emptied = {};
+  Status PlanSlots(const shards::SlotSet& replaceable, ShardPlan* part) {
+    KIWI_ASSIGN_OR_RETURN(part->start, recovery::PlanStart(nodes_, cluster_, context_,
+                                                           part->request.source, part->plan));
+    const auto& [owned, held, arriving] = part->start.slots;
+    part->owned = owned;
+    const shards::SlotSet retained = (owned - replaceable) & held;
+    KIWI_ASSIGN_OR_RETURN(part->slots, sources_.Assign(part->group(), owned - retained, held));
+    part->slots.kept = part->slots.kept | retained;
+    if (replaces_keys()) part->arriving = arriving - owned;
+    part->ceded = held - arriving - owned;
     return {};
   }
 
@@ -660,8 +703,8 @@ class Recovery {
     facts_ += fmt::format("{} {}\n", label, fact ? *fact : text);
   }
 
-  void Describe(const Job& job) {
-    const raft::Membership& group = job.group();
+  void Describe(const ShardPlan& part) {
+    const raft::Membership& group = part.group();
     const Group& old = cluster_.groups.at(group.shard);
     BeginPlan(group.shard);
     AddLine("ends",
@@ -672,22 +715,22 @@ class Recovery {
       AddLine("note",
               "this creates a new cluster, which neither fences the disks nor joins the shards of "
               "the old one");
-    DescribeKeys(job);
-    if (job.start && group.shard == shards::kFirstShard && !options_.from.empty() &&
+    DescribeKeys(part);
+    if (part.start.generation && group.shard == shards::kFirstShard && !options_.from.empty() &&
         !HasAnyData(old))
       ShowLine("loses",
                "the keys of any shard that was added after the backup and does not answer");
-    const uint64_t kept = job.plan.initial_members.front().view->membership.generation;
+    const uint64_t kept = part.plan.initial_members.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
       AddLine("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
-    if (MayHaveContinued(old, job.plan))
+    if (MayHaveContinued(old, part.plan))
       AddLine("loses",
               "all writes of an earlier recovery, if the nodes that do not answer have continued "
               "to serve");
-    DescribeUsers(job);
-    for (const identity::Reservation& reservation : job.plan.record.reservations)
+    DescribeUsers(part);
+    for (const identity::Reservation& reservation : part.plan.record.reservations)
       ShowLine("uses", NameNode(*group.Find(reservation.node)));
-    for (const raft::Member& member : job.plan.absent)
+    for (const raft::Member& member : part.plan.absent)
       AddLine("stop",
               NameNode(member) +
                   ", which does not answer; it may keep serving until it contacts the other nodes");
@@ -696,60 +739,60 @@ class Recovery {
               ShardName(id) + "; migrations and changes of users that only it knows of are lost");
   }
 
-  void DescribeKeys(const Job& job) {
-    const auto in = [&job](const shards::SlotSet& slots) {
-      return slots == job.owned ? "" : " in the slots " + slots.ToString();
+  void DescribeKeys(const ShardPlan& part) {
+    const auto in = [&part](const shards::SlotSet& slots) {
+      return slots == part.owned ? "" : " in the slots " + slots.ToString();
     };
     if (!replaces_keys()) {
-      const identity::NodeView& donor = *job.plan.initial_members.front().view;
+      const identity::NodeView& donor = *part.plan.initial_members.front().view;
       const bool damaged = donor.disk != identity::Disk::kIntact;
       AddLine("keeps",
               fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
               damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
-      const std::string ids = fmt::to_string(fmt::join(job.plan.lost_with, " and node "));
+      const std::string ids = fmt::to_string(fmt::join(part.plan.lost_with, " and node "));
       if (donor.distrusted)
         AddLine("note", "this data has diverged; it is the only copy until RAFT.DIVERGENCE ACCEPT");
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
-      if (!damaged && !ids.empty())
-        AddLine("loses", "writes that only node " + ids + " have stored");
+      if (!damaged && !ids.empty()) AddLine("loses", "writes that only node " + ids + " have job");
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
-      if (job.plan.ended > donor.membership.generation) {
+      if (part.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
-                                      GenerationNumber(job.plan.ended)));
+                                      GenerationNumber(part.plan.ended)));
       }
-      if (cluster_.groups.at(job.group().shard).CheckedIn().state ==
+      if (cluster_.groups.at(part.group().shard).CheckedIn().state ==
           identity::State::kNeedsRecovery)
-        DescribeMissingWrites(job);
+        DescribeMissingWrites(part);
     }
     for (size_t i = 0; i < sources_.files().size(); ++i) {
       const SourceFile& file = sources_.files()[i];
-      if (job.slots.of_file[i].empty()) continue;
+      if (part.slots.of_file[i].empty()) continue;
       AddLine(
           "takes",
           fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
                       backup::FormatUtc(file.unix_ms), file.meta.index,
-                      GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
+                      GenerationNumber(file.meta.membership.generation), in(part.slots.of_file[i])),
           "");
       if (file.ends_early)
         AddLine("note",
                 file.origin + " ends there: its shard was idle, or its archiver is lagging");
     }
     for (const SourceFile& file : sources_.files()) facts_ += file.name;
-    if (!options_.from.empty() && job.slots.kept != job.owned)
+    if (!options_.from.empty() && part.slots.kept != part.owned)
       AddLine("loses", "all later writes", options_.keep_ttl ? "keep-ttl" : "");
-    if (sources_.IsForeign(job.group())) {
+    if (context_.IsForeign(part.group())) {
       AddLine("note", fmt::format("the backup comes from another cluster, {}",
                                   sources_.files().front().meta.membership.cluster_id));
     }
-    if (replaces_keys() && !job.slots.kept.empty()) {
-      const identity::NodeView& survivor = *FindSurvivor(job.plan.initial_members).node->view;
-      const Group& old = cluster_.groups.at(job.group().shard);
+    if (replaces_keys() && !part.slots.kept.empty()) {
+      const identity::NodeView& survivor =
+          *recovery::FindSurvivor(part.plan.initial_members).node->view;
+      const Group& old = cluster_.groups.at(part.group().shard);
       AddLine(
           "keeps",
-          "the keys of " + NameNode(survivor.self) + in(job.slots.kept) + ", which no backup has",
+          "the keys of " + NameNode(survivor.self) + in(part.slots.kept) + ", which no backup has",
           "");
-      if (Serves(old) && survivor.disk == identity::Disk::kIntact) {
+      if (old.Serves() && survivor.disk == identity::Disk::kIntact) {
         AddLine("loses", "writes to those keys only if that node is stuck at a record");
       } else {
         AddLine("loses",
@@ -757,20 +800,21 @@ class Recovery {
                 "kept keys");
       }
     }
-    if (!job.slots.later.empty()) AddLine("takes", "the end of the archive" + in(job.slots.later));
-    if (!job.slots.emptied.empty()) AddLine("loses", "all keys" + in(job.slots.emptied));
-    if (!job.ceded.empty())
-      AddLine("loses", "its own keys in the slots " + job.ceded.ToString() + ", which others own");
-    if (!job.arriving.empty())
-      AddLine("loses", "all keys in the slots " + job.arriving.ToString() +
+    if (!part.slots.later.empty())
+      AddLine("takes", "the end of the archive" + in(part.slots.later));
+    if (!part.slots.emptied.empty()) AddLine("loses", "all keys" + in(part.slots.emptied));
+    if (!part.ceded.empty())
+      AddLine("loses", "its own keys in the slots " + part.ceded.ToString() + ", which others own");
+    if (!part.arriving.empty())
+      AddLine("loses", "all keys in the slots " + part.arriving.ToString() +
                            ", if their source has handed them over");
   }
 
   // Prints what will be lost in a shard that lacks acknowledged writes (State::kNeedsRecovery). The
   // usual cause is that its disks are an outdated copy. If the shard has lost slots, the cause may
   // instead be another shard's recovery.
-  void DescribeMissingWrites(const Job& job) const {
-    if (job.ceded.empty())
+  void DescribeMissingWrites(const ShardPlan& part) const {
+    if (part.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
     ShowLine("note",
              "a recovery of another shard has taken over slots of this one, or these disks lack a "
@@ -784,43 +828,21 @@ class Recovery {
       const ShardId id = file.meta.membership.shard;
       if (options_.shard == 0 || sources_.files().size() == 1 ||
           std::ranges::count(shards, id) != 0)
-        left = left | (SlotsHeld(file.state) - planned_);
+        left = left | (recovery::SlotsHeld(file.state) - planned_);
     }
     if (left.empty()) return;
     AddLine("leaves", "the slots " + left.ToString() +
                           ", which other shards own now; --shard restores them there");
   }
 
-  // Returns the node from which the recovered shard should copy its ACL users. Returns null if the
-  // shard's own data have the newest users, or if no node has any.
-  const identity::Surveyed* FindSourceOfUsers(const Job& job) const {
-    const bool own_log = job.request.source == Source::kSurvivors;
-    const identity::NodeView& donor = *job.plan.initial_members.front().view;
-    const identity::Surveyed* const holder =
-        FindNewestUsers(cluster_, own_log ? donor.self.id : raft::kNoNode);
-    if (holder == nullptr) return nullptr;
-    const identity::NodeView& view = *holder->view;
-    if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
-    // Skip the version comparison below if the backup is from another cluster, or if the cluster
-    // has shards. With shards, the command from MakeKeepUsersCommand compares the ACL versions
-    // itself.
-    if (job.start || sources_.IsForeign(job.group())) return holder;
-    // Keep a backup's ACL users if they are newer than the node's. Raft terms are not compared,
-    // because a node that starts from an outdated disk still raises its term.
-    const auto is_newer = [&view](const SourceFile& file) {
-      return std::tie(file.meta.membership.generation, file.meta.index) >
-             std::tie(view.membership.generation, view.users_index);
-    };
-    return std::ranges::any_of(sources_.files(), is_newer) ? nullptr : holder;
-  }
-
-  void DescribeUsers(const Job& job) {
+  void DescribeUsers(const ShardPlan& part) {
     if (!password_.empty()) {
       AddLine("users", "default gets the new password and all rights; all others are deleted");
-    } else if (!replaces_keys() || (job.start && job.start->users.version != 0) ||
-               FindSourceOfUsers(job) != nullptr) {
-      AddLine("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
-                                                       : "keep the newest version that a node has");
+    } else if (!replaces_keys() || part.start.users != nullptr ||
+               (part.start.generation && part.start.generation->users.version != 0)) {
+      AddLine("users", context_.IsForeign(part.group())
+                           ? "stay, and those of the backup are added"
+                           : "keep the newest version that a node has");
     } else {
       AddLine("users", replaces_keys() && !options_.empty
                            ? "return to the backup, with old passwords; see --set-password-file"
@@ -855,139 +877,105 @@ class Recovery {
       if (node.view && node.view->leader == node.view->self.id)
         KIWI_RETURN_IF_ERROR(nodes_.Call(node.address, identity::Waive{}).status());
     }
-    return AwaitService(group.nodes, id, group.Generation());
+    identity::JobPart part = {.fence = {.successor = group.known}};
+    part.fence.successor.generation = group.Generation();
+    for (const identity::Surveyed& node : group.nodes) {
+      if (node.view) part.nodes.push_back(node.address);
+    }
+    const identity::Job waived = {.parts = {part}, .title = "the waiver"};
+    KIWI_RETURN_IF_ERROR(WatchJob(nodes_, waived, {.timeout_ms = timeout_ms()}));
+    PrintRecovered(waived, cluster_.sharded());
+    return {};
   }
 
-  // Tries the steps of a job that can fail, so that missing encryption keys, full disks and edited
-  // configurations are found while the old cluster still serves.
-  Status Rehearse(const Job& job) {
-    RecoveryPlan plan = job.plan;
+  // Tries the steps of a part that can fail, so that missing encryption keys, full disks and edited
+  // configurations are found while the old cluster still serves. Stages the part's file.
+  Status Rehearse(ShardPlan& part) {
     const auto check_restart = [&](const identity::Surveyed& node) -> Status {
       identity::NodeView next = *node.view;
       KIWI_ASSIGN_OR_RETURN(next.peers,
                             identity::SurveyRestart(nodes_, node.address, /*needs_keys=*/true));
-      return CheckInitialMember(next, job.group()).WithContext(node.address.ToString());
+      return CheckInitialMember(next, part.group()).WithContext(node.address.ToString());
     };
-    for (const identity::Surveyed& node : plan.initial_members)
+    for (const identity::Surveyed& node : part.plan.initial_members)
       KIWI_RETURN_IF_ERROR(check_restart(node));
-    KIWI_RETURN_IF_ERROR(Prepare(job, plan));
+    KIWI_RETURN_IF_ERROR(
+        recovery::PlanFirstCommands(nodes_, context_, part.group(), part.start).status());
+    if (part.request.source != Source::kFile) return {};
+    KIWI_RETURN_IF_ERROR(Stage(part));
+    // Without a name, the runner fences its shard and then asks for the file (Restage).
+    if (sources_.NeedsSurvivor(part.slots)) part.request.staged.clear();
     // Check the donor again, because the staged file may have filled its disk.
-    return check_restart(plan.initial_members.front());
+    return check_restart(part.plan.initial_members.front());
   }
 
-  Status CarryOut(std::vector<Job>& jobs) {
-    for (const Job& job : jobs)
-      KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // Before recovering the first shard, fence the disks of all the others, so that none of them
-    // can migrate a slot to a shard that is already recovered.
-    for (const Job& job : std::span(jobs).subspan(1)) {
-      for (const identity::Surveyed& node : job.plan.initial_members)
-        KIWI_RETURN_IF_ERROR(
-            nodes_.Call(node.address, identity::Fence{job.group(), job.plan.ended}).status());
-    }
-    for (Job& job : jobs) {
-      const auto prepare = [&](RecoveryPlan& plan) {
-        Job now = job;
-        now.plan = plan;
-        // ReadUsers is called for its side effect: the surviving node applies its whole log, so
-        // that the survey below sees the latest ACL and slot changes.
-        const identity::Surveyed* const survivor = FindSurvivor(plan.initial_members).node;
-        if (survivor != nullptr && job.request.source == Source::kFile)
-          KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
-        KIWI_RETURN_IF_ERROR(Survey());
-        // Plan the slots again, because the balancer may have moved some before the disks were
-        // fenced. Slots that have come from other shards keep their keys.
-        KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
-        if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
-          return Prepare(now, plan);
-        return Status(StatusCode::kBusy, "slots have moved since the plan was made");
-      };
-      Result<RecoveryPlan> done =
-          identity::Recover(nodes_, job.request, job.plan, kDrawEntropy, prepare);
-      KIWI_RETURN_IF_ERROR(done.status().WithContext("the recovery did not finish; run it again"));
-      job.plan = *std::move(done);
-      if (client::ConnectOptions& login = access_options_.cluster.connect; !password_.empty()) {
-        login.user.clear();
-        login.password = password_;
-      }
-      // Wait until this shard has its data and a leader, because later shards need its ACL users
-      // and shard directory. Do not wait for it to serve until after the loop, because it cannot
-      // serve until its witness shard has confirmed it (cluster/shards/core/check_in.h).
-      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.initial_members, shards::kNoShard,
-                                        job.group().generation, &job.plan.record));
-    }
-    for (const Job& job : jobs)
-      KIWI_RETURN_IF_ERROR(
-          AwaitService(job.plan.initial_members, job.group().shard, job.group().generation));
+  Status Stage(ShardPlan& part) {
+    KIWI_ASSIGN_OR_RETURN(
+        part.request.staged,
+        sources_.Stage(nodes_, part.slots, context_.IsForeign(part.group()), part.plan));
     return {};
   }
 
-  // Completes plan.record, the bootstrap record, with the commands that set the ACL users and the
-  // shard state. If the data come from a file, also builds and uploads that file.
-  Status Prepare(const Job& job, RecoveryPlan& plan) {
-    const bool first = job.group().shard == shards::kFirstShard;
-    std::vector<std::vector<std::string>>& logged = plan.record.commands;
-    const bool foreign = sources_.IsForeign(job.group());
-    logged.clear();
-    // Carry over the newest shared state (ACL users, functions and settings), except when shard 1
-    // restores a backup of another cluster. In that case the backup's functions are kept, and its
-    // users are added to the existing ones.
-    if (job.start && job.start->users.version != 0 && !(first && foreign))
-      logged.push_back(
-          commands::MakeSharedCopyCommand(job.start->users.version, job.start->users.state));
-    if (const identity::Surveyed* const holder = FindSourceOfUsers(job);
-        holder != nullptr && password_.empty()) {
-      Result<std::string> users = nodes_.Call(holder->address, identity::ReadUsers{});
-      KIWI_RETURN_IF_ERROR(
-          users.status().WithContext("cannot read the users of " + holder->address.ToString()));
-      logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), first && foreign));
+  // Plans the slots of a fenced shard again, and stages its file again. Slots that have come from
+  // other shards since the plan keep their keys.
+  Status Restage(ShardPlan& part) {
+    KIWI_RETURN_IF_ERROR(Survey());
+    const identity::JobPart agreed_part = identity::MakePart(part.request, part.plan);
+    for (identity::Surveyed& node : part.plan.initial_members) {
+      node = identity::Survey(nodes_, {&node.address, 1}).front();
+      if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
+      if (identity::IsSuperseded(agreed_part, *node.view))
+        return RefuseRecovery(node.address.ToString() + " takes part in another recovery");
     }
-    if (job.start) logged.push_back(commands::MakeGenerationCommand(*job.start));
-    if (first && !password_.empty()) {
-      logged.push_back(acl::MakeSetUserCommand(
-          acl::kDefaultUser, {}, {"reset", "on", ">" + password_, "~*", "&*", "+@all"}));
-      logged.push_back(acl::MakeUsersCommand(acl::kReplaceUsersCommand, {}));
-    }
-    if (job.request.source != Source::kFile) return {};
-    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.initial_members), &plan);
+    const shards::SlotSet agreed = part.slots.emptied | part.arriving;
+    KIWI_RETURN_IF_ERROR(PlanSlots(planned_, &part));
+    if (agreed.Contains(part.slots.emptied | part.arriving)) return Stage(part);
+    return {StatusCode::kFailedPrecondition, "slots have moved since the plan was made"};
   }
 
-  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the
-  // shard has passed its check-in (cluster/shards/core/check_in.h). If `record` is not null, then
-  // once the first initial member has accepted it, it is sent to the others, in case they missed
-  // it.
-  Status AwaitService(const std::vector<identity::Surveyed>& initial_members, ShardId id,
-                      uint64_t generation, const identity::JoinToken* record = nullptr) {
-    std::vector<Address> addresses;
-    for (const identity::Surveyed& node : initial_members) {
-      if (node.view) addresses.push_back(node.address);
+  identity::Job MakeJob(std::span<const ShardPlan> parts, uint64_t revision) {
+    identity::Job job = {.revision = revision, .title = TitleOf(options_)};
+    context_.slots.clear();
+    for (const ShardPlan& part : parts) {
+      job.parts.push_back(identity::MakePart(part.request, part.plan));
+      context_.slots.push_back(part.start.slots);
     }
-    const Status status = RetryWhileBusy(timeout_ms(), [&]() -> Status {
-      const Group group = {.nodes = identity::Survey(nodes_, addresses)};
-      const auto& donor = group.nodes.front().view;
-      if (record != nullptr && donor && identity::HasTaken(*donor, *record) &&
-          donor->disk == identity::Disk::kIntact) {
-        nodes_.CallEach(std::span(addresses).subspan(1), identity::Adopt{*record});
-        record = nullptr;
-      }
-      for (const identity::Surveyed& node : group.nodes) {
-        if (node.view && node.view->membership.generation == generation && IsInService(*node.view))
-          continue;
-        return {StatusCode::kBusy,
-                node.address.ToString() + " has no data or no leader yet " + node.error};
-      }
-      const identity::Condition check = group.CheckedIn();
-      if (id == shards::kNoShard || check.state == identity::State::kServing) return {};
-      return {StatusCode::kBusy, check.reason};
-    });
-    const uint64_t number = GenerationNumber(generation);
-    if (status.ok() && id != shards::kNoShard)
-      Print(fmt::format("{}: generation {} serves\n", Label(id), number),
-            Listed("recovered", {{"shard", id}, {"generation", number}}));
-    if (status.ok()) return {};
-    return {StatusCode::kUnknownOutcome,
-            fmt::format("generation {} has begun, but {}; see kiwi-ctl status", number,
-                        status.message())};
+    job.context = Encode(context_);
+    return job;
+  }
+
+  Status CarryOut(std::vector<ShardPlan>& parts) {
+    std::vector<identity::Surveyed> members;
+    for (ShardPlan& part : parts) {
+      KIWI_RETURN_IF_ERROR(Rehearse(part).WithContext("nothing was changed"));
+      std::ranges::copy(part.plan.initial_members, std::back_inserter(members));
+    }
+    identity::Job job = MakeJob(parts, 0);
+    JobDriver driver(&nodes_, std::move(members));
+    KIWI_RETURN_IF_ERROR(driver.Commit(job));
+    std::vector<bool> restaged(parts.size());
+    client::ConnectOptions other_login = access_options_.cluster.connect;
+    other_login.user.clear();
+    other_login.password = password_;
+    const auto on_obstacle = [&](const Obstacle& seen) -> Status {
+      // On its client port, a node needs the old password until it restarts, and then the new one.
+      if (seen.silent && !password_.empty())
+        std::swap(access_options_.cluster.connect, other_login);
+      const Obstacle obstacle = driver.Drive(job).value_or(seen);
+      if (!obstacle.blocked) return {};
+      ShardPlan& part = parts[obstacle.part];
+      if (part.request.source != Source::kFile || restaged[obstacle.part])
+        return RefuseRecovery("the recovery did not finish, because " + obstacle.text +
+                              "; run it again");
+      restaged[obstacle.part] = true;
+      KIWI_RETURN_IF_ERROR(Restage(part).WithContext("the recovery did not finish; run it again"));
+      job = MakeJob(parts, job.revision + 1);
+      return driver.Commit(job);
+    };
+    KIWI_RETURN_IF_ERROR(
+        WatchJob(nodes_, job, {timeout_ms(), sources_.staged_bytes(), on_obstacle}));
+    PrintRecovered(job, cluster_.sharded());
+    return {};
   }
 
   RaftAccessOptions& access_options_;
@@ -997,12 +985,56 @@ class Recovery {
   Sources sources_;
   // The new password of the default user, or empty to leave it unchanged.
   const std::string password_;
-  std::vector<ShardId> lost_;  // Shards that are allowed to be unreachable.
+  const std::string unfinished_;
+  recovery::JobContext context_;
   ClusterSurvey cluster_;
   shards::SlotSet planned_;               // The slots that the plan covers.
   ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
   std::string facts_;                     // The input of the plan's hash.
 };
+
+// The result of looking for a stored job.
+struct Resumed {
+  bool done = false;       // The job was the one that the flags ask for, and it has ended.
+  std::string unfinished;  // The title of a job that makes no progress, or empty.
+};
+
+// Watches the job that an earlier command has left on the nodes, if there is one. Refuses a plain
+// recovery in place of an unfinished restore, because it would bring the old data back.
+Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
+                       int64_t timeout_ms) {
+  identity::Nodes& nodes = *access.nodes;
+  const auto cluster = recovery::SurveyCluster(nodes, access.addresses, {}, options.shard);
+  std::vector<identity::Surveyed> surveyed;
+  if (!cluster.ok()) surveyed = identity::Survey(nodes, access.addresses);
+  for (const auto& [id, group] : cluster.ok() ? cluster->groups : ClusterSurvey().groups)
+    std::ranges::copy(group.nodes, std::back_inserter(surveyed));
+  const std::optional<identity::Job> job = FindJob(nodes, surveyed);
+  if (!job) return Resumed();
+  PrintLine("found " + job->title + " on the nodes");
+  std::string last;
+  const auto on_obstacle = [&](const Obstacle& obstacle) {
+    last = obstacle.text;
+    const bool hopeless = obstacle.blocked || (obstacle.silent && HasBegunEverywhere(nodes, *job));
+    return hopeless ? Status(StatusCode::kAborted, last) : Status();
+  };
+  if (WatchJob(nodes, *job, {.timeout_ms = timeout_ms, .on_obstacle = on_obstacle}).ok()) {
+    PrintRecovered(*job, job->parts.size() > 1 || (cluster.ok() && cluster->sharded()));
+    return Resumed{.done = job->title == TitleOf(options) && options.password_file.empty() &&
+                           !options.waive};
+  }
+  if (HasBegunEverywhere(nodes, *job)) return Resumed();
+  const auto keeps_keys = [](const identity::JobPart& part) {
+    return part.request.source == Source::kSurvivors;
+  };
+  const bool revives = options.from.empty() && !options.empty && options.from_node == 0;
+  if (!revives || options.waive || std::ranges::all_of(job->parts, keeps_keys))
+    return Resumed{.unfinished = job->title};
+  return RefuseRecovery(fmt::format(
+      "{} is unfinished: {}. Remove that obstacle, or repeat the command that began it. To "
+      "abandon it and keep the present keys, give --from-node ID for each shard",
+      job->title, last));
+}
 
 }  // namespace
 
@@ -1017,12 +1049,16 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
   }
   KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
+  KIWI_ASSIGN_OR_RETURN(Resumed resumed,
+                        Resume(access, options, access_options.cluster.timeout_ms));
+  if (resumed.done) return {};
   // Check whether the recovery is already done before reading the backups, so that a repeated job
   // succeeds even after its backup has been deleted.
   if (options.generation != 0) {
-    const auto cluster = SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
+    const auto cluster =
+        recovery::SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
     const auto is_fine = [&options](const auto& group) {
-      return (options.shard != 0 && group.first != options.shard) || Serves(group.second);
+      return (options.shard != 0 && group.first != options.shard) || group.second.Serves();
     };
     if (cluster.ok() && HasEnded(*cluster, options) &&
         std::ranges::all_of(cluster->groups, is_fine)) {
@@ -1032,7 +1068,7 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
   }
   KIWI_ASSIGN_OR_RETURN(Sources sources, Sources::Read(options));
   return Recovery(&access_options, &options, std::move(access), std::move(sources),
-                  std::move(password))
+                  std::move(password), std::move(resumed.unfinished))
       .Run();
 }
 

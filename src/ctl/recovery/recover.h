@@ -1,6 +1,6 @@
 // `kiwi-ctl recover` (docs/operations.md, "Disaster recovery"). It makes a plan, asks the operator
-// to confirm it, and runs the procedure of raft/identity/recovery.h for each shard that needs it.
-// It keeps no state, so a second run after an interruption simply plans again.
+// to confirm it, and stores it on the nodes as a job (raft/identity/job.h). A second run after an
+// interruption finds that job, and watches it.
 #pragma once
 
 #include <cstdint>
@@ -9,7 +9,7 @@
 
 #include "backup/frame.h"
 #include "base/status.h"
-#include "ctl/recovery/survey.h"
+#include "ctl/recovery/raft_access.h"
 
 namespace kiwi::ctl {
 
@@ -31,8 +31,8 @@ struct RecoverOptions {
   backup::Keys keys;
 };
 
-// Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the recovered
-// cluster (the new generation) has started, but does not serve in time.
+// Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the job is stored,
+// but makes no progress.
 Status Recover(RaftAccessOptions access, const RecoverOptions& options);
 
 }  // namespace kiwi::ctl

@@ -129,11 +129,24 @@ struct Introduce {
   static auto Fields(auto& r) { return std::tie(r.cluster_id, r.nodes); }
 };
 
+// Makes the node store a recovery job, an encoded Job (job.h), and take its part in it. The node
+// replies once the job is durable.
+struct StoreJob {
+  std::string job;
+
+  static auto Fields(auto& r) { return std::tie(r.job); }
+};
+
+// Returns the node's JobStatus (job.h).
+struct ReadJob {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
 // The order of the alternatives is part of the wire format.
 using Request = std::variant<Hello, Ask, Adopt, Fence, StageOwn, ReadStaged, WriteStaged, Waive,
-                             ReadShared, CheckRestart, ReadUsers, Introduce>;
+                             ReadShared, CheckRestart, ReadUsers, Introduce, StoreJob, ReadJob>;
 
 // Sends identity requests to nodes by address. Both methods block, with a timeout that depends on
 // the request.

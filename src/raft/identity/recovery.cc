@@ -73,6 +73,7 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
+    if (!request.staged.empty()) return node.staged == request.staged;
     return HasData(node) && node.self.id == request.donor;
   };
   std::ranges::sort(initial_members, [&](const Surveyed& a, const Surveyed& b) {
@@ -80,6 +81,7 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
            std::tuple(chosen(*b.view), Rank(*b.view), AddressOf(a.view->self));
   });
   const NodeView& donor = *initial_members.front().view;
+  if (!request.staged.empty() && !chosen(donor)) return Impossible("the staged file is gone");
   if (request.donor != raft::kNoNode && !chosen(donor))
     return Impossible("node " + std::to_string(request.donor) + " does not answer, or has no data");
   if (request.source == Source::kSurvivors && !HasData(donor))
@@ -154,8 +156,9 @@ void AssertRecoveryPlan(const RecoveryPlan& plan, const RecoveryRequest& request
                 "the record names every initial member's disk");
     KIWI_DCHECK(node.membership.cluster_id == 0 || NewestKnown(node).generation <= plan.ended,
                 "a recovery ends the newest generation that its nodes know");
-    KIWI_DCHECK(donor.self.id == request.donor || Rank(node) <= Rank(donor),
-                "the donor has the best log, unless the operator has chosen it");
+    KIWI_DCHECK(
+        donor.self.id == request.donor || !request.staged.empty() || Rank(node) <= Rank(donor),
+        "the donor has the best log, unless the operator has chosen it");
   }
   if (request.source != Source::kSurvivors) return;
   KIWI_DCHECK(HasData(donor) && record.donor == record.reservations.front().node,
@@ -256,6 +259,7 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
     record.hash_seed = entropy();
   } else {
     record.donor = record.reservations.front().node;
+    record.staged = request.staged;
   }
   if (request.source == Source::kSurvivors) {
     plan.lost_with = LostWith(plan, group);
@@ -291,33 +295,46 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
   return plan;
 }
 
+std::vector<Address> FencingOrder(std::span<const Surveyed> nodes) {
+  std::vector<Address> addresses;
+  for (const bool leaders : {false, true}) {
+    for (const Surveyed& node : nodes) {
+      if ((node.view->leader == node.view->self.id) == leaders) addresses.push_back(node.address);
+    }
+  }
+  return addresses;
+}
+
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // Fence the leader last, so that it has applied everything that the shard has acknowledged.
-  std::vector<Surveyed> order = confirmed.initial_members;
-  std::ranges::stable_partition(
-      order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });
-  std::vector<Address> addresses;
-  for (const Surveyed& node : order) {
-    addresses.push_back(node.address);
-    KIWI_RETURN_IF_ERROR(nodes.Call(node.address, Fence{successor, confirmed.ended})
+  const std::vector<Address> addresses = FencingOrder(confirmed.initial_members);
+  for (const Address& address : addresses) {
+    KIWI_RETURN_IF_ERROR(nodes.Call(address, Fence{successor, confirmed.ended})
                              .status()
-                             .WithContext(node.address.ToString()));
+                             .WithContext(address.ToString()));
   }
 
   const std::vector<Surveyed> frozen = Survey(nodes, addresses);
-  KIWI_ASSIGN_OR_RETURN(RecoveryPlan plan, PlanRecovery(request, frozen, entropy));
+  for (const Surveyed& node : frozen) {
+    if (!node.view) return Status(StatusCode::kBusy, node.address.ToString() + ": " + node.error);
+  }
+  Result<RecoveryPlan> planned = PlanRecovery(request, frozen, entropy);
+  if (!planned.ok())
+    return Status(StatusCode::kFailedPrecondition, std::string(planned.status().message()));
+  RecoveryPlan plan = *std::move(planned);
   const auto stands_still = [&successor](const Surveyed& node) {
     return node.view->membership.cluster_id == 0 || node.view->fenced_by == successor.generation;
   };
   if (plan.initial_members.size() != confirmed.initial_members.size() ||
       !std::ranges::all_of(plan.initial_members, stands_still) ||
       !std::ranges::includes(confirmed.lost_with, plan.lost_with)) {
-    return Status(StatusCode::kBusy, "the nodes have changed since the plan was made");
+    return Status(StatusCode::kFailedPrecondition,
+                  "the nodes have changed since the plan was made");
   }
   plan.ended = confirmed.ended;
+  plan.record.membership.cluster_id = successor.cluster_id;
   plan.record.membership.generation = successor.generation;
   const Surveyed& donor = plan.initial_members.front();
   if (request.source == Source::kSurvivors && donor.view->disk != Disk::kIntact) {

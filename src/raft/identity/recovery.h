@@ -7,13 +7,14 @@
 // 3. Plan again, now that the logs are frozen. Stop if more would be lost.
 // 4. Deliver the bootstrap record to the donor, which passes it on.
 //
-// After an interruption the procedure starts over, with a later generation. No disk gives up its
-// data before the donor has begun the generation.
+// Steps 2 to 4 run as a stored job (job.h). No disk gives up its data before the donor has begun
+// the generation.
 #pragma once
 
 #include <cstdint>
 #include <span>
 #include <string>
+#include <tuple>
 #include <vector>
 
 #include "base/function_ref.h"
@@ -40,6 +41,11 @@ struct RecoveryRequest {
   // later one wins, because its operator has agreed to lose the nodes that took part in the earlier
   // one.
   uint32_t time_s = 0;
+  // With Source::kFile: the name of the file once it is staged. The node that has it is the donor.
+  std::string staged;
+
+  bool Valid() const { return source <= Source::kNothing && group.Valid(); }
+  static auto Fields(auto& r) { return std::tie(r.group, r.source, r.donor, r.time_s, r.staged); }
 };
 
 struct RecoveryPlan {
@@ -73,13 +79,15 @@ bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group)
 // kInvalidArgument if no node can supply the data.
 Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
                                   Entropy entropy);
+// Returns the addresses of `nodes`, which must all have answered, in the order in which to fence
+// them. The leader is last, so that it has applied everything that the shard has acknowledged.
+std::vector<Address> FencingOrder(std::span<const Surveyed> nodes);
 // Performs steps 2 to 4 of the procedure at the top of this file, and returns the final plan.
-// Returns kBusy if that plan would lose more than `confirmed`, the plan that the operator agreed
-// to.
+// Returns kFailedPrecondition if there is no such plan, or if it would lose more than `confirmed`,
+// the plan that the operator agreed to.
 //
 // Calls `prepare` with the final plan while the old logs are frozen. `prepare` must fill in
-// record.commands. With Source::kFile, it must also upload the file to the first initial member,
-// and set record.staged.
+// record.commands.
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare);

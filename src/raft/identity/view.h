@@ -163,6 +163,8 @@ struct NodeView {
   bool forked = false;
   // An uninitialized node has started too recently for a cluster that lists it to have called.
   bool listening = false;
+  // The log is `maybe_short` only because the machine has crashed, and raft.fsync accepts that.
+  bool lost_unsynced = false;
 
   bool uninitialized() const { return disk == Disk::kUninitialized; }
   bool fenced() const { return fenced_by != 0 || removed; }
@@ -174,7 +176,7 @@ struct NodeView {
     return std::tie(v.self, v.peers, v.disk, v.membership, v.fenced_by, v.removed, v.maybe_short,
                     v.diverged, v.distrusted, v.leader, v.last_term, v.last_index, v.applied_index,
                     v.staged, v.record, v.caller, v.damage, v.shard, v.called_as, v.users_term,
-                    v.users_index, v.forked, v.listening);
+                    v.users_index, v.forked, v.listening, v.lost_unsynced);
   }
   bool operator==(const NodeView&) const = default;
 };

@@ -1,53 +1,21 @@
-// Connects to nodes on their raft ports, discovers the nodes of all shards, and collects each
-// node's view of the cluster.
-//
-// A connection to a raft port authenticates with the raft secret instead of a password. A node
-// without a raft port accepts the same requests on its client port.
+// Discovers the nodes of all shards, and collects each node's view of the cluster.
 #pragma once
 
 #include <cstdint>
 #include <map>
-#include <memory>
 #include <optional>
 #include <span>
 #include <string>
+#include <tuple>
 #include <vector>
 
-#include "base/function_ref.h"
 #include "base/status.h"
 #include "cluster/shards/core/generation.h"
 #include "cluster/shards/core/state.h"
-#include "ctl/cluster_client.h"
 #include "raft/identity/protocol.h"
 #include "raft/identity/view.h"
 
-namespace kiwi::ctl {
-
-// --- raft ports ---
-
-struct RaftAccessOptions {
-  // The raft addresses. If empty, they are fetched from a node of `cluster`.
-  std::vector<std::string> addresses;
-  ClusterClientOptions cluster;
-  std::string secret_file;
-  TlsFlags tls;  // With a certificate, the raft ports use TLS, unless `plain` is set.
-  bool plain = false;
-};
-
-struct RaftAccess {
-  std::unique_ptr<identity::Nodes> nodes;
-  std::vector<Address> addresses;  // Not empty.
-};
-
-// `options` must outlive the result, because each login reads the password from `options`.
-Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options);
-
-// Returns true if the node has its shard's data, and follows a leader.
-bool IsInService(const identity::NodeView& node);
-// Repeats `attempt` while it returns kBusy, for at most `timeout_ms`. Returns its last result.
-Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt);
-
-// --- the survey ---
+namespace kiwi::recovery {
 
 // A backup, or an archive replayed up to the --until target.
 struct SourceFile {
@@ -59,6 +27,9 @@ struct SourceFile {
   raft::SnapshotMeta meta;
   shards::ShardState state;
   bool has_other_databases = false;  // Has keys outside of database 0.
+
+  // A job carries only the fields that the survey needs.
+  static auto Fields(auto& f) { return std::tie(f.meta, f.state); }
 };
 
 // The surviving node whose data a recovery can keep. `node` is null if there is none.
@@ -82,12 +53,15 @@ struct Group {
   // shard may serve (cluster/shards/core/check_in.h). If several nodes claim to be the leader,
   // returns the worst result.
   identity::Condition CheckedIn() const;
+  // Returns true if the shard needs no recovery.
+  bool Serves() const;
 };
 
 struct ClusterSurvey {
   std::map<shards::ShardId, Group> groups;  // Not empty.
   std::vector<shards::ShardState> stored;   // The shard states found in backups of this cluster.
 
+  bool sharded() const { return groups.size() > 1 || !groups.contains(shards::kFirstShard); }
   // Returns true if the node at this address is reachable and its disk belongs to this cluster.
   bool HasDiskAt(const Address& address) const;
 };
@@ -116,4 +90,4 @@ Result<std::optional<shards::GenerationStart>> PlanShardStart(
     identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
     std::span<const shards::ShardId> lost);
 
-}  // namespace kiwi::ctl
+}  // namespace kiwi::recovery

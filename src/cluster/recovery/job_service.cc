@@ -1,0 +1,273 @@
+#include "cluster/recovery/job_service.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <utility>
+#include <variant>
+
+#include "base/log.h"
+#include "base/random.h"
+#include "cluster/recovery/plan.h"
+#include "datadir/small_file.h"
+#include "request/engine.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::recovery {
+namespace {
+
+constexpr health::Kind kRecovering = {"recovering", health::Severity::kDegraded, health::kNoEffect,
+                                      "kiwi-ctl recover shows its progress"};
+constexpr health::Kind kRecovered = {
+    "recovered-after-power-cut", health::Severity::kWarning, health::kNoEffect,
+    "check the last writes before the crash; raft.fsync always prevents such a loss"};
+
+constexpr int64_t kJobTickMs = 200;
+// A cluster must have been without a leader this long, because an election may still succeed.
+constexpr int64_t kLeaderlessNs = 2000 * kNsPerMs;
+constexpr int64_t kRecoveredNoticeNs = int64_t{86'400'000} * kNsPerMs;
+
+constexpr datadir::SmallFileFormat kJobFormat{.name = "recovery job", .magic = "KIWI-JOB"};
+// A job holds ACL users, and outlives the disk id under which it was stored.
+constexpr storage::Binding kJobBinding = {storage::FileRole::kUsers, std::nullopt};
+
+constexpr auto kJobEntropy = [] { return EntropySeed(); };
+
+bool IsBlocked(const Status& activity) {
+  return activity.code() == StatusCode::kFailedPrecondition;
+}
+
+std::string DescribeJob(const identity::Job& job, const Status& activity) {
+  if (IsBlocked(activity)) {
+    return fmt::format("{} has stopped, because {}; {}", job.title, activity.message(),
+                       job.automatic ? "run kiwi-ctl recover" : "repeat the command that began it");
+  }
+  if (activity.message().empty()) return job.title + " is under way";
+  return fmt::format("{} is under way: {}", job.title, activity.message());
+}
+
+}  // namespace
+
+JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity)
+    : local_(local),
+      identity_(*identity),
+      path_(local.engine->disk().path() + "/" + datadir::kJobFileName) {
+  identity_.SetJobHandler([this](const identity::Request& request) -> Result<std::string> {
+    const auto* const store = std::get_if<identity::StoreJob>(&request);
+    if (store == nullptr) return Encode(Describe());
+    std::optional<identity::Job> job = Decode<identity::Job>(store->job);
+    if (!job) return Status(StatusCode::kSerialization, "a job is malformed");
+    KIWI_RETURN_IF_ERROR(Accept(*std::move(job)));
+    return std::string();
+  });
+}
+
+void JobService::Load() {
+  const auto read = [this]() -> Result<Stored> {
+    KIWI_ASSIGN_OR_RETURN(const auto sealed, kJobFormat.Read<std::string>(path_));
+    KIWI_ASSIGN_OR_RETURN(
+        const std::string bytes,
+        storage::UnsealText(local_.engine->disk().shared_keys(), kJobBinding, sealed.value_or("")));
+    std::optional<Stored> stored = Decode<Stored>(bytes);
+    if (!stored) return kJobFormat.Damaged();
+    return *std::move(stored);
+  };
+  if (!storage::Exists(path_)) return;
+  Result<Stored> stored = read();
+  if (!stored.ok()) {
+    KIWI_LOG(kWarn, "dropping an unreadable recovery job error=\"{}\"", stored.status().message());
+    (void)storage::RemoveAll(path_);
+    return;
+  }
+  // A file that has become unreadable is removed, and the job then reports it as gone.
+  (void)local_.engine->disk().RefreshStaged();
+  identity_.NoteJob(DescribeJob(stored->job, {}));
+  MutexLock lock(mu_);
+  held_ = std::make_shared<const Stored>(*std::move(stored));
+  activity_ = {StatusCode::kBusy, "this node has restarted"};
+}
+
+Status JobService::Start() {
+  plan_at_ns_ = local_.clock->MonotonicNs() + kLeaderlessNs;
+  KIWI_RETURN_IF_ERROR(thread_.Start("kiwi-recovery", kJobTickMs, [this] { Tick(); }));
+  thread_.Wake();
+  return {};
+}
+
+// --- The stored job ---
+
+std::shared_ptr<const JobService::Stored> JobService::held() const {
+  MutexLock lock(mu_);
+  return held_;
+}
+
+Status JobService::Replace(std::shared_ptr<const Stored> next) {
+  if (next == nullptr) {
+    // A job that reappears after a crash is over, and is removed again.
+    (void)storage::RemoveAll(path_);
+  } else {
+    KIWI_ASSIGN_OR_RETURN(
+        const std::string sealed,
+        storage::SealText(local_.engine->disk().shared_keys(), kJobBinding, Encode(*next)));
+    KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, kJobFormat.Pack(sealed)));
+  }
+  identity_.NoteJob(next != nullptr ? DescribeJob(next->job, {}) : "");
+  MutexLock lock(mu_);
+  held_ = std::move(next);
+  activity_ = {StatusCode::kBusy, "the nodes are being fenced"};
+  return {};
+}
+
+Status JobService::Accept(identity::Job job) {
+  MutexLock lock(file_mu_);
+  const identity::NodeView self = identity_.View();
+  const std::shared_ptr<const Stored> old = held();
+  KIWI_ASSIGN_OR_RETURN(const bool is_new,
+                        identity::ShouldStore(self, old ? &old->job : nullptr, job));
+  if (!is_new) return {};
+  const identity::JobPart& part = job.parts[job.PartOf(identity::AddressOf(self.self)).value()];
+  KIWI_LOG(kWarn, "taking part in a recovery job=\"{}\" generation={}", job.title,
+           identity::GenerationNumber(part.generation()));
+  if (job.automatic) {
+    KIWI_LOG(kWarn,
+             "writes that no machine had synced before the crash may be lost, as raft.fsync allows "
+             "last_index={}",
+             self.last_index);
+  }
+  std::optional<identity::JoinToken> record = old ? old->record : std::nullopt;
+  if (record && record->membership.generation != part.generation()) record.reset();
+  KIWI_RETURN_IF_ERROR(
+      Replace(std::make_shared<const Stored>(Stored{std::move(job), std::move(record)})));
+  thread_.Wake();
+  return {};
+}
+
+void JobService::Drop(const std::shared_ptr<const Stored>& stored, const identity::NodeView& self) {
+  MutexLock file_lock(file_mu_);
+  if (held() != stored) return;
+  (void)Replace(nullptr);
+  const bool finished = std::ranges::any_of(
+      stored->job.parts, [&self](const auto& part) { return identity::HasBegun(part, self); });
+  KIWI_LOG(kInfo, "the recovery job is over job=\"{}\" finished={}", stored->job.title, finished);
+  MutexLock lock(mu_);
+  if (finished && stored->job.automatic) recovered_ns_ = local_.clock->MonotonicNs();
+}
+
+// --- Reports ---
+
+void JobService::SetActivity(const identity::Job& job, const Status& activity) {
+  MutexLock file_lock(file_mu_);
+  const std::shared_ptr<const Stored> now = held();
+  // Ignore the outcome of a step if another job has arrived meanwhile.
+  if (now == nullptr || !now->job.IsSameAs(job)) return;
+  identity_.NoteJob(DescribeJob(job, activity));
+  MutexLock lock(mu_);
+  activity_ = activity;
+}
+
+identity::JobStatus JobService::Describe() const {
+  identity::JobStatus status = {.data_bytes = local_.engine->keyspace().memory_bytes()};
+  if (local_.cluster != nullptr) {
+    for (const raft::SnapshotProgress& snapshot : local_.cluster->transfer().progress()) {
+      if (snapshot.direction == raft::SnapshotProgress::Direction::kSending) continue;
+      status.received_bytes = snapshot.bytes_done;
+      status.expected_bytes = snapshot.estimated_bytes;
+    }
+  }
+  MutexLock lock(mu_);
+  if (held_ == nullptr) return status;
+  status.job = held_->job;
+  status.activity = activity_.message();
+  status.blocked = IsBlocked(activity_);
+  return status;
+}
+
+void JobService::CheckConditions(health::ConditionList& out) const {
+  MutexLock lock(mu_);
+  // A node that has just finished its part drops the job at its next tick.
+  out.Check(kRecovering, held_ != nullptr ? DescribeJob(held_->job, activity_) : "",
+            {.after_ms = 5 * kJobTickMs});
+  out.Check(
+      kRecovered,
+      health::If(recovered_ns_ && local_.clock->MonotonicNs() - *recovered_ns_ < kRecoveredNoticeNs,
+                 "the nodes have recovered by themselves after their machines crashed, and writes "
+                 "that none of them had synced are lost"));
+}
+
+// --- The node's part ---
+
+void JobService::Tick() {
+  const std::shared_ptr<const Stored> stored = held();
+  if (stored == nullptr) return RecoverAfterPowerCut();
+  // The view of a node that is about to restart with a join token mixes both generations.
+  if (identity_.ExpectsRestart()) return;
+  Status activity;
+  {
+    MutexLock lock(mu_);
+    activity = activity_;
+  }
+  const identity::Job& job = stored->job;
+  const identity::NodeView self = identity_.View();
+  const Address address = identity::AddressOf(self.self);
+  if (identity::IsOver(self, job, /*part_finished=*/activity.ok() || IsBlocked(activity)))
+    return Drop(stored, self);
+  const size_t index = job.PartOf(address).value();
+  const identity::JobPart& part = job.parts[index];
+  if (part.nodes.front() == address) {
+    if (!IsBlocked(activity)) SetActivity(job, Run(stored, index));
+  } else if (identity::HasBegun(part, self)) {
+    SetActivity(job, {StatusCode::kBusy, "this node waits for the data and a leader"});
+  } else if (const std::optional<Status> runner = AskRunner(part.nodes.front())) {
+    SetActivity(job, *runner);
+  } else {
+    Drop(stored, self);
+  }
+}
+
+Status JobService::Run(const std::shared_ptr<const Stored>& stored, size_t index) {
+  identity::Nodes& nodes = identity_.nodes();
+  const identity::Job& job = stored->job;
+  if (stored->record)
+    return identity::AdvancePart(nodes, job, index, &*stored->record, kJobEntropy,
+                                 [](identity::RecoveryPlan&) { return Status(); });
+  if (index == 0) KIWI_RETURN_IF_ERROR(identity::SpreadJob(nodes, job));
+  const auto prepare = [&](identity::RecoveryPlan& plan) -> Status {
+    KIWI_RETURN_IF_ERROR(PrepareRecord(nodes, job, index, plan));
+    MutexLock lock(file_mu_);
+    if (held() != stored) return {StatusCode::kBusy, "the job has been replaced"};
+    return Replace(std::make_shared<const Stored>(Stored{job, plan.record}));
+  };
+  return identity::AdvancePart(nodes, job, index, nullptr, kJobEntropy, prepare);
+}
+
+// Returns the runner's activity. Returns nullopt if it no longer has the job, so that it will not
+// bring this node into the new generation.
+std::optional<Status> JobService::AskRunner(const Address& runner) {
+  const Result<std::string> reply = identity_.nodes().Call(runner, identity::ReadJob{});
+  const auto status = reply.ok() ? Decode<identity::JobStatus>(*reply) : std::nullopt;
+  if (!status)
+    return Status(StatusCode::kBusy, runner.ToString() + " does not answer, or loads its data");
+  if (!status->job) return std::nullopt;
+  return Status(status->blocked ? StatusCode::kFailedPrecondition : StatusCode::kBusy,
+                status->activity);
+}
+
+void JobService::RecoverAfterPowerCut() {
+  if (local_.cluster == nullptr) return;
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  const bool leaderless = local_.node().leader() == raft::kNoNode;
+  if (leaderless && now_ns < plan_at_ns_) return;
+  plan_at_ns_ = now_ns + kLeaderlessNs;
+  if (!leaderless) return;
+  const identity::NodeView self = identity_.View();
+  if (!identity::PlansAutomatically(self) || self.fenced()) return;
+  const Result<identity::Job> job = PlanAutomaticJob(
+      identity_.nodes(), self, static_cast<uint32_t>(local_.clock->WallMs() / 1000), kJobEntropy);
+  // If this fails, the next round plans again.
+  if (job.ok() && held() == nullptr)
+    (void)identity_.nodes().Call(job->parts.front().nodes.front(),
+                                 identity::StoreJob{Encode(*job)});
+}
+
+}  // namespace kiwi::recovery

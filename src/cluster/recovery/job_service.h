@@ -1,0 +1,75 @@
+// Stores this node's recovery job, and carries out the node's part in it (raft/identity/job.h).
+// Also starts the automatic recovery after a power cut.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <tuple>
+
+#include "base/health/conditions.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "base/thread.h"
+#include "cluster/membership/identity_service.h"
+#include "cluster/membership/local_node.h"
+#include "raft/identity/job.h"
+
+namespace kiwi::recovery {
+
+// Thread-safe. Every node has this service, even without a raft.port.
+class JobService {
+ public:
+  // `identity` must outlive the service.
+  JobService(const membership::LocalNode& local, membership::IdentityService* identity);
+
+  // Reads the stored job. An unreadable one is dropped, because it must not keep the node from
+  // starting, and kiwi-ctl can plan again. Call this before IdentityService::Start.
+  void Load() KIWI_EXCLUDES(mu_);
+  // Call Start after the transport has started, and Stop after Cluster::Interrupt.
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+  // Adds the rows of this service. Never blocks.
+  void CheckConditions(health::ConditionList& out) const KIWI_EXCLUDES(mu_);
+
+  // The contents of the job file.
+  struct Stored {
+    identity::Job job;
+    std::optional<identity::JoinToken> record;  // Only on a runner.
+
+    static auto Fields(auto& s) { return std::tie(s.job, s.record); }
+  };
+
+ private:
+  Status Accept(identity::Job job) KIWI_EXCLUDES(file_mu_, mu_);
+  identity::JobStatus Describe() const KIWI_EXCLUDES(mu_);
+  std::shared_ptr<const Stored> held() const KIWI_EXCLUDES(mu_);
+  // Writes `next`, or removes the file if it is null, and makes it the held job.
+  Status Replace(std::shared_ptr<const Stored> next) KIWI_REQUIRES(file_mu_) KIWI_EXCLUDES(mu_);
+  void SetActivity(const identity::Job& job, const Status& activity) KIWI_EXCLUDES(mu_);
+
+  // These methods run on thread_.
+  void Tick();
+  Status Run(const std::shared_ptr<const Stored>& stored, size_t index) KIWI_EXCLUDES(file_mu_);
+  std::optional<Status> AskRunner(const Address& runner);
+  void Drop(const std::shared_ptr<const Stored>& stored, const identity::NodeView& self)
+      KIWI_EXCLUDES(file_mu_, mu_);
+  void RecoverAfterPowerCut();
+
+  const membership::LocalNode local_;
+  membership::IdentityService& identity_;
+  const std::string path_;
+  Mutex file_mu_;  // Serializes changes of the job.
+  mutable Mutex mu_;
+  std::shared_ptr<const Stored> held_ KIWI_GUARDED_BY(mu_);
+  // The result of the last step of held_, with the codes of identity::AdvancePart.
+  Status activity_ KIWI_GUARDED_BY(mu_);
+  // When an automatic recovery has ended on this node, on the monotonic clock.
+  std::optional<int64_t> recovered_ns_ KIWI_GUARDED_BY(mu_);
+  int64_t plan_at_ns_ = 0;  // When thread_ next considers an automatic recovery.
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::recovery

@@ -1,0 +1,130 @@
+#include "ctl/recovery/raft_access.h"
+
+#include <algorithm>
+#include <chrono>
+#include <cstdlib>
+#include <iterator>
+#include <sstream>
+#include <thread>
+#include <utility>
+
+#include "base/process.h"
+#include "cluster/membership/remote_nodes.h"
+#include "config/file.h"
+#include "net/tls/store.h"
+#include "raft/transport/transport.h"
+
+namespace kiwi::ctl {
+namespace {
+
+// Sends requests through the client port, with RAFT.CALL, to a single node that has no raft port.
+class ClientPortNode final : public identity::Nodes {
+ public:
+  explicit ClientPortNode(const ClusterClientOptions* options) : options_(*options) {}
+
+  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
+                                            const identity::Request& request) override {
+    std::vector<Result<std::string>> replies;
+    replies.reserve(addresses.size());
+    for (const Address& address : addresses) replies.push_back(Send(address, request));
+    return replies;
+  }
+
+ private:
+  Result<std::string> Send(const Address& to, const identity::Request& request) const {
+    KIWI_ASSIGN_OR_RETURN(const auto client,
+                          Client::Connect(to, options_.connect, options_.timeout_ms));
+    client->SetTimeout(kSlowReplyMs);
+    KIWI_ASSIGN_OR_RETURN(Value reply, client->Command({"RAFT.CALL", Encode(request)}));
+    if (reply.error) return Status(StatusCode::kInvalidArgument, reply.text);
+    return std::move(reply.text);
+  }
+
+  const ClusterClientOptions& options_;
+};
+
+class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
+ public:
+  Status Start(const RaftAccessOptions& options) {
+    raft::TransportOptions transport = {.bind = "", .tls = &tls_};
+    const char* const named = std::getenv("KIWI_RAFT_SECRET_FILE");
+    const std::string file =
+        options.secret_file.empty() && named != nullptr ? named : options.secret_file;
+    std::string text = ReadSecretVariable("KIWI_RAFT_SECRET");
+    if (!file.empty()) {
+      KIWI_ASSIGN_OR_RETURN(text, config::ReadConfigFile(file));
+    }
+    std::istringstream words(text);
+    transport.secrets.assign(std::istream_iterator<std::string>(words), {});
+    if (!options.tls.cert.empty() && !options.plain) {
+      tls::ContextOptions context = ContextOptionsOf(options.tls);
+      context.server = context.client;
+      KIWI_RETURN_IF_ERROR(tls_.Configure(context, {.between_nodes = true}));
+    }
+    transport_ = std::make_unique<raft::Transport>(transport, static_cast<TransportHandler*>(this));
+    return transport_->Start();
+  }
+
+  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
+                                            const identity::Request& request) override {
+    return membership::RemoteNodes(&transport_->calls()).CallEach(addresses, request);
+  }
+
+ private:
+  // These callbacks do nothing, because kiwi-ctl only makes calls and has no Raft peers.
+  void OnMessage(raft::Message&&) override {}
+  void OnUnreachable(raft::NodeId) override {}
+  void OnService(raft::NodeId, raft::ServiceKind, std::string&&) override {}
+  void OnServiceDown(raft::NodeId, raft::ServiceEnd) override {}
+
+  tls::Store tls_;
+  std::unique_ptr<raft::Transport> transport_;
+};
+
+// Returns the client address of the first node that answers, and its RAFT.STATUS.
+Result<std::pair<Address, Value>> AskClientPorts(const ClusterClientOptions& options) {
+  std::string why;
+  for (const Address& node : options.nodes) {
+    Result<Value> status = AskNode(node, options.connect, options.timeout_ms, {"RAFT.STATUS"});
+    if (status.ok() && !status->error) return std::pair(node, *std::move(status));
+    why = status.ok() ? status->text : std::string(status.status().message());
+  }
+  return Status(StatusCode::kUnavailable,
+                why + "; name a running node with --node, or give raft addresses");
+}
+
+}  // namespace
+
+Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options) {
+  std::vector<std::string> texts = options.addresses;
+  if (texts.empty()) {
+    KIWI_ASSIGN_OR_RETURN(const auto answer, AskClientPorts(options.cluster));
+    const auto& [node, status] = answer;
+    if (status["raft_address"].text.empty())
+      return RaftAccess{std::make_unique<ClientPortNode>(&options.cluster), {node}};
+    texts = {status["raft_address"].text};
+  }
+  auto nodes = std::make_unique<RaftPortNodes>();
+  KIWI_RETURN_IF_ERROR(nodes->Start(options));
+  RaftAccess access = {.nodes = std::move(nodes)};
+  for (const std::string& text : texts) {
+    KIWI_ASSIGN_OR_RETURN(access.addresses.emplace_back(), ParseAddress(text));
+  }
+  if (!options.addresses.empty()) return access;
+  const auto asked = identity::Survey(*access.nodes, access.addresses).front().view;
+  if (asked && asked->uninitialized())
+    std::ranges::copy(asked->peers.listed, back_inserter(access.addresses));
+  return access;
+}
+
+Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt) {
+  const int64_t deadline_ns = SystemClock().MonotonicNs() + timeout_ms * 1'000'000;
+  for (int64_t pause_ms = 20;; pause_ms = std::min<int64_t>(pause_ms + 20, 500)) {
+    const Status status = attempt();
+    if (status.code() != StatusCode::kBusy || SystemClock().MonotonicNs() >= deadline_ns)
+      return status;
+    std::this_thread::sleep_for(std::chrono::milliseconds(pause_ms));
+  }
+}
+
+}  // namespace kiwi::ctl

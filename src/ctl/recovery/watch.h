@@ -1,0 +1,64 @@
+// Commits, finds and watches the recovery job that the nodes carry out (raft/identity/job.h).
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "raft/identity/job.h"
+
+namespace kiwi::ctl {
+
+// Returns the newest job that one of `surveyed` holds. Its addresses are those at which the nodes
+// were surveyed.
+std::optional<identity::Job> FindJob(identity::Nodes& nodes,
+                                     std::span<const identity::Surveyed> surveyed);
+// Returns true if each of the job's shards has a node that has begun the new generation.
+bool HasBegunEverywhere(identity::Nodes& nodes, const identity::Job& job);
+
+// The state of a job that has not ended.
+struct Obstacle {
+  size_t part = 0;
+  std::string text;
+  bool blocked = false;  // The job cannot continue without kiwi-ctl.
+  bool silent = false;   // The text names a node that does not answer.
+};
+
+// Hands a job to the nodes. Nodes of version 0.9 cannot store one, so if there is such a node, this
+// class takes the place of all runners. Not thread-safe.
+class JobDriver {
+ public:
+  // `members` are the nodes of all parts, as surveyed. `nodes` must outlive the object.
+  JobDriver(identity::Nodes* nodes, std::vector<identity::Surveyed> members);
+
+  // Stores a job, or its next revision. Returns kUnknownOutcome if it may have been stored.
+  Status Commit(identity::Job job);
+  // Advances all parts, unless the nodes do that. Returns an obstacle if a part is blocked.
+  std::optional<Obstacle> Drive(const identity::Job& job);
+
+ private:
+  identity::Nodes& nodes_;
+  const std::vector<identity::Surveyed> members_;
+  bool drives_ = false;
+  std::vector<std::optional<identity::JoinToken>> records_;  // For each part, if drives_.
+};
+
+struct WatchOptions {
+  // How long the job may show no progress. A node does not answer while it loads its data, so the
+  // wait is extended by the time that the largest shard may need for that.
+  int64_t timeout_ms = 0;
+  uint64_t staged_bytes = 0;  // The size of the largest staged file, if known.
+  // Called after each look at an unfinished job. May revise the job. An error ends the watch.
+  std::function<Status(const Obstacle&)> on_obstacle = [](const Obstacle&) { return Status(); };
+};
+
+// Shows the job's progress until all its nodes serve in their new generations. Returns
+// kUnknownOutcome if it makes no progress; the nodes then still continue it.
+Status WatchJob(identity::Nodes& nodes, const identity::Job& job, const WatchOptions& options);
+
+}  // namespace kiwi::ctl

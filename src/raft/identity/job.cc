@@ -1,0 +1,212 @@
+#include "raft/identity/job.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "raft/identity/admission.h"
+
+namespace kiwi::identity {
+namespace {
+
+Status WaitsFor(std::string what) { return {StatusCode::kBusy, std::move(what)}; }
+
+Status WaitsForAnswer(const Surveyed& node) {
+  return WaitsFor(node.address.ToString() + " does not answer (" + node.error + ")");
+}
+
+// Returns kFailedPrecondition if another recovery has superseded the part.
+Result<std::vector<Surveyed>> SurveyPart(Nodes& nodes, const JobPart& part) {
+  std::vector<Surveyed> surveyed = Survey(nodes, part.nodes);
+  for (const Surveyed& node : surveyed) {
+    if (!node.view || !IsSuperseded(part, *node.view)) continue;
+    return Status(StatusCode::kFailedPrecondition,
+                  node.address.ToString() + " belongs to another recovery or cluster by now");
+  }
+  return surveyed;
+}
+
+Status RequireAnswers(std::span<const Surveyed> nodes) {
+  const auto silent = std::ranges::find_if(nodes, [](const Surveyed& node) { return !node.view; });
+  return silent == nodes.end() ? Status() : WaitsForAnswer(*silent);
+}
+
+// Fences the shards of the later parts, but none unless all their nodes answer.
+Status FenceLaterParts(Nodes& nodes, const Job& job) {
+  std::vector<std::pair<Address, const JobPart*>> unfenced;
+  for (const JobPart& part : std::span(job.parts).subspan(1)) {
+    KIWI_ASSIGN_OR_RETURN(std::vector<Surveyed> surveyed, SurveyPart(nodes, part));
+    KIWI_RETURN_IF_ERROR(RequireAnswers(surveyed));
+    for (const Address& address : FencingOrder(surveyed)) unfenced.emplace_back(address, &part);
+  }
+  for (const auto& [address, part] : unfenced)
+    KIWI_RETURN_IF_ERROR(nodes.Call(address, part->fence).status().WithContext(address.ToString()));
+  return {};
+}
+
+Status AwaitFirstPart(Nodes& nodes, const JobPart& first) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<Surveyed> surveyed, SurveyPart(nodes, first));
+  const auto leads = [&first](const Surveyed& node) {
+    return node.view && HasBegun(first, *node.view) && IsInService(*node.view) &&
+           node.view->leader == node.view->self.id;
+  };
+  if (std::ranges::any_of(surveyed, leads)) return {};
+  KIWI_RETURN_IF_ERROR(RequireAnswers(surveyed));
+  return WaitsFor("shard " + std::to_string(first.fence.successor.shard) + " goes first");
+}
+
+// Sends the record to the donor, and once a node has the generation's data, to the others.
+Status PassRecordOn(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record) {
+  const auto source = std::ranges::find_if(surveyed, [&record](const Surveyed& node) {
+    return node.view && HasTaken(*node.view, record) && node.view->disk == Disk::kIntact;
+  });
+  if (source == surveyed.end()) {
+    Status delivered = Deliver(nodes, surveyed, record);
+    if (delivered.code() == StatusCode::kInvalidArgument)
+      return {StatusCode::kFailedPrecondition, std::string(delivered.message())};
+    KIWI_RETURN_IF_ERROR(delivered);
+    return WaitsFor(record.reservations.front().address.ToString() + " loads the data");
+  }
+  Status missing;
+  for (const Surveyed& node : surveyed) {
+    const raft::Member* const reserved =
+        FindMember(record.membership, node.view ? AddressOf(node.view->self) : node.address);
+    const raft::Member* const now =
+        reserved != nullptr ? source->view->membership.Find(reserved->id) : nullptr;
+    if (now == nullptr || now->disk_id != reserved->disk_id) continue;  // It has been replaced.
+    if (!node.view) {
+      missing = WaitsForAnswer(node);
+    } else if (!HasTaken(*node.view, record) && CheckToken(*node.view, record).ok() &&
+               reserved->id != record.donor) {
+      const Status taken = nodes.Call(node.address, Adopt{record}).status();
+      if (!taken.ok()) missing = taken.WithContext(node.address.ToString());
+    }
+  }
+  return missing;
+}
+
+}  // namespace
+
+std::optional<size_t> Job::PartOf(const Address& address) const {
+  for (size_t index = 0; index < parts.size(); ++index) {
+    if (std::ranges::count(parts[index].nodes, address) != 0) return index;
+  }
+  return std::nullopt;
+}
+
+JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan) {
+  JobPart part = {.request = request,
+                  .fence = {plan.record.membership, plan.ended},
+                  .lost_with = plan.lost_with};
+  for (const Surveyed& node : plan.initial_members) part.nodes.push_back(node.address);
+  return part;
+}
+
+bool IsInService(const NodeView& node) {
+  return node.disk == Disk::kIntact && !node.fenced() && !node.diverged && !node.record &&
+         node.leader != raft::kNoNode;
+}
+
+bool HasBegun(const JobPart& part, const NodeView& node) {
+  return SameShard(node.membership, part.fence.successor) &&
+         node.membership.generation == part.generation();
+}
+
+bool IsSuperseded(const JobPart& part, const NodeView& node) {
+  return node.membership.cluster_id != 0 &&
+         (!SameShard(node.membership, part.fence.successor) || part.fence.IsStaleFor(node) ||
+          NewestKnown(node).generation > part.generation());
+}
+
+Result<bool> ShouldStore(const NodeView& self, const Job* held, const Job& offered) {
+  const auto part_of = [&self](const Job& job) -> const JobPart* {
+    const std::optional<size_t> index = job.PartOf(AddressOf(self.self));
+    return index ? &job.parts[*index] : nullptr;
+  };
+  const JobPart* const part = part_of(offered);
+  if (part == nullptr) return Status(StatusCode::kInvalidArgument, "the node has another address");
+  const JobPart* const own = held != nullptr ? part_of(*held) : nullptr;
+  if (IsSuperseded(*part, self) || (own != nullptr && own->generation() > part->generation()))
+    return Status(StatusCode::kInvalidArgument, "the node knows of another recovery");
+  return !HasBegun(*part, self) && (own == nullptr || own->generation() < part->generation() ||
+                                    held->revision < offered.revision);
+}
+
+bool IsOver(const NodeView& self, const Job& job, bool part_finished) {
+  const std::optional<size_t> index = job.PartOf(AddressOf(self.self));
+  if (!index || IsSuperseded(job.parts[*index], self)) return true;
+  const JobPart& part = job.parts[*index];
+  return HasBegun(part, self) && IsInService(self) &&
+         (part_finished || part.nodes.front() != AddressOf(self.self));
+}
+
+Status SpreadJob(Nodes& nodes, const Job& job) {
+  const Request request = StoreJob{Encode(job)};
+  Status first_error;
+  for (const JobPart& part : job.parts) {
+    for (const Address& address : part.nodes) {
+      const Status stored = nodes.Call(address, request).status();
+      if (stored.ok()) continue;
+      if (first_error.ok()) first_error = stored.WithContext(address.ToString());
+      if (address == part.nodes.front()) break;
+    }
+  }
+  if (first_error.code() != StatusCode::kInvalidArgument) return first_error;
+  return {StatusCode::kFailedPrecondition, std::string(first_error.message())};
+}
+
+Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* record,
+                   Entropy entropy, FunctionRef<Status(RecoveryPlan&)> prepare) {
+  KIWI_DCHECK(index < job.parts.size(), "no such part");
+  const JobPart& part = job.parts[index];
+  KIWI_ASSIGN_OR_RETURN(std::vector<Surveyed> surveyed, SurveyPart(nodes, part));
+  if (record != nullptr) return PassRecordOn(nodes, surveyed, *record);
+  // A runner that has lost its record must not make a second one.
+  if (std::ranges::any_of(surveyed,
+                          [&](const auto& n) { return n.view && HasBegun(part, *n.view); }))
+    return {};
+  KIWI_RETURN_IF_ERROR(RequireAnswers(surveyed));
+  KIWI_RETURN_IF_ERROR(index == 0 ? FenceLaterParts(nodes, job)
+                                  : AwaitFirstPart(nodes, job.parts.front()));
+  const RecoveryPlan agreed = {.ended = part.fence.ended,
+                               .record = {.membership = part.fence.successor},
+                               .initial_members = std::move(surveyed),
+                               .lost_with = part.lost_with};
+  KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan,
+                        Recover(nodes, part.request, agreed, entropy, prepare));
+  return WaitsFor(plan.record.reservations.front().address.ToString() + " loads the data");
+}
+
+bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
+  const NodeView* newest = nullptr;
+  bool crashed = false;
+  for (const Surveyed& node : nodes) {
+    if (!node.view || node.view->uninitialized()) continue;
+    const NodeView& view = *node.view;
+    if (view.leader != raft::kNoNode || view.fenced_by != 0 || view.diverged || view.distrusted)
+      return false;
+    if (newest != nullptr && newest->membership.generation != view.membership.generation)
+      return false;
+    if (newest == nullptr || view.membership.index > newest->membership.index) newest = &view;
+    crashed = crashed || view.lost_unsynced;
+  }
+  if (!crashed || CanContinue(nodes, {})) return false;
+  const raft::Membership& group = newest->membership;
+  const auto is_intact = [&](raft::NodeId id) {
+    const raft::Member* const member = group.Find(id);
+    return member != nullptr && std::ranges::any_of(nodes, [member](const Surveyed& node) {
+             return node.view && AddressOf(node.view->self) == AddressOf(*member) &&
+                    node.view->self.disk_id == member->disk_id && !node.view->removed &&
+                    node.view->disk == Disk::kIntact &&
+                    (!node.view->maybe_short || node.view->lost_unsynced);
+           });
+  };
+  return std::ranges::all_of(group.voters, is_intact) &&
+         std::ranges::all_of(group.voters_outgoing, is_intact);
+}
+
+bool PlansAutomatically(const NodeView& self) {
+  return !self.membership.voters.empty() && self.membership.voters.front() == self.self.id;
+}
+
+}  // namespace kiwi::identity
