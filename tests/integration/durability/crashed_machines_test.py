@@ -1,9 +1,11 @@
 """A node whose machine lost unsynced data does not vote until it has caught up or the cluster is recovered."""
 import contextlib
+import shutil
 import time
 
 import pytest
 
+from testing.cluster import wait_condition
 from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import lose_log_summary
 from testing.resp import encode, ok
@@ -84,9 +86,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
     assert first.ask("GET", "more199") == b"199"
 
 
-@pytest.mark.slow
-def test_an_operator_must_recover_when_all_machines_crash(cluster):
-    """A majority may have lost writes, so an operator must decide."""
+def sync_a_key_and_cut_the_power(cluster):
     leader = cluster.leader()
     assert leader.ask("SET", "kept", "yes") == "OK"
     syncs = {n.id: n.status()["log_syncs"] for n in cluster.servers}
@@ -97,15 +97,21 @@ def test_an_operator_must_recover_when_all_machines_crash(cluster):
     wait_until("every node has synced it", synced, 20, 0.1)
     for node in cluster.servers:
         node.kill()
-    for node in cluster.servers:
-        crash_machine(node, "two")
+
+
+def test_the_nodes_recover_by_themselves_once_all_machines_are_back(cluster):
+    sync_a_key_and_cut_the_power(cluster)
     nodes = cluster.servers
+    for node in nodes[:2]:
+        crash_machine(node, "two")
+        wait_condition(node, "no-quorum")
+    assert "kiwi-ctl recover" in nodes[0].ask("GET", "kept") + ctl("--timeout", 1, "status", node=nodes[0]).stdout
+    time.sleep(3)  # Longer than the nodes wait before they recover.
+    assert {node.status()["generation"] for node in nodes[:2]} == {1}, "the third node may have more"
+    crash_machine(nodes[2], "two")
     for node in nodes:
-        wait_until("the log may be truncated", lambda: part(node) == "log_maybe_truncated")
-    time.sleep(2)  # several election timeouts
-    assert not any(n.status().get("leader_id") for n in nodes), cluster.describe()
-    assert "loses" in recover(nodes)
-    cluster.wait_serving()
+        wait_condition(node, "recovered-after-power-cut")
+        assert "may be lost, as raft.fsync allows" in node.log.read_text()
     wait_until("all vote", lambda: all(part(node) == "voter" for node in nodes))
     assert nodes[2].ask("GET", "kept") == b"yes"
     for node in nodes:
@@ -113,6 +119,26 @@ def test_an_operator_must_recover_when_all_machines_crash(cluster):
     for node in nodes:
         node.start(wait=False)
     assert cluster.wait_serving().ask("GET", "kept") == b"yes", "the cluster needs no second recovery"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("obstacle", ["wiped", "damaged", "raft.fsync always"])
+def test_an_operator_must_recover_if_more_than_unsynced_writes_may_be_lost(cluster, obstacle):
+    sync_a_key_and_cut_the_power(cluster)
+    nodes = cluster.servers
+    if obstacle == "wiped":
+        shutil.rmtree(nodes[2].folder)
+    elif obstacle == "damaged":
+        shutil.rmtree(nodes[2].folder / "state")
+    else:
+        nodes[2].args["raft.fsync"] = "always"
+    for node in nodes:
+        crash_machine(node, "two")
+    wait_until("all answer", lambda: all(node.status() for node in nodes))
+    time.sleep(5)  # Twice as long as the nodes wait before they recover.
+    assert nodes[0].status()["generation"] == 1
+    assert "loses" in recover(nodes)
+    assert cluster.wait_serving().ask("GET", "kept") == b"yes"
 
 
 @pytest.mark.parametrize("compacted", [False, True])

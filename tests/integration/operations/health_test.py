@@ -67,6 +67,8 @@ ELSEWHERE = {
     "needs-recovery": "cluster/identity_test.py",
     "not-voting": "durability/repair_test.py",
     "overloaded": "runtime/breaker_test.py",
+    "recovered-after-power-cut": "durability/crashed_machines_test.py",
+    "recovering": "shards/recovery_job_test.py",
     "repairing": "durability/repair_test.py",
     "second-leader": "../unit/raft/node/node_leader_test.cc",
     "uninitialized": "cluster/identity_test.py",

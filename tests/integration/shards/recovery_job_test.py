@@ -1,0 +1,178 @@
+"""A recovery is a job that the nodes store and finish, whatever happens to kiwi-ctl (docs/decisions/082)."""
+import contextlib
+import os
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from testing.cluster import wait_condition
+from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.keys import KEY_FILE, new_key, write_keys
+from testing.resp import ok
+from testing.server import FAULTS, PROCESS_SECONDS
+from testing.wait import wait_until
+
+SLOW_SNAPSHOTS = {"raft.snapshot-bytes-per-second": "256kb"}
+
+
+@pytest.fixture
+def folder(tmp_path):
+    return tmp_path / "backup"
+
+
+def save_and_spoil(shards, folder):
+    """Backs up one key of each shard, overwrites the keys, and returns them."""
+    keys = [shards.key_on(index) for index in range(len(shards.clusters))]
+    for key in keys:
+        ok(shards.command("SET", key, "saved"))
+    succeeded(ctl("backup", folder, node=shards.leader(0)))
+    spoil(shards, keys)
+    return keys
+
+
+def spoil(shards, keys):
+    for index, key in enumerate(keys):
+        wait_until(f"{key} is written", lambda i=index, k=key: shards.leader(i).ask("SET", k, "spoiled") == "OK")
+
+
+def values(shards, keys):
+    """Returns the set of the values of the keys. A shard that does not serve contributes None."""
+    def read(cluster, key):
+        return next((reply for node in cluster.alive() if isinstance(reply := node.ask("GET", key), bytes)), None)
+    return set(map(read, shards.clusters, keys))
+
+
+def holds_job(node):
+    return (node.folder / "recovery-job").exists()
+
+
+@contextlib.contextmanager
+def restoring(shards, folder):
+    """Runs a restore of all shards. The end of the block kills kiwi-ctl."""
+    words, env = on_raft_ports(shards.servers, "recover", "--yes", "--from", folder)
+    with subprocess.Popen(ctl_command(*words), env=os.environ | env, stdin=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def slow_first_shard(start_shards, args=None):
+    """Returns two shards. The three nodes of the first need seconds to copy their data, and the second has one node."""
+    shards = start_shards(1, 3, args=SLOW_SNAPSHOTS | (args or {}))
+    shards.add_shard(shards.new_cluster(1))
+    shards.migrate(0, 1, 8192, 16383)
+    ok(shards.command("SET", shards.key_on(0, "ballast"), os.urandom(900_000)))
+    return shards
+
+
+@pytest.mark.slow
+def test_a_restore_waits_for_a_slow_first_shard(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    assert "shard 2: generation 2 serves" in recover(shards.servers, "--from", folder)
+    assert values(shards, keys) == {b"saved"}
+    wait_until("the nodes have dropped the job", lambda: not any(map(holds_job, shards.servers)))
+
+
+def test_the_nodes_finish_a_restore_without_kiwi_ctl(start_shards, folder, tmp_path):
+    shards = slow_first_shard(start_shards, {KEY_FILE: write_keys(tmp_path / "keys", new_key())})
+    keys = [shards.key_on(0), shards.key_on(1)]
+    for key in keys:
+        ok(shards.command("SET", key, "saved"))
+    succeeded(ctl("backup", folder, node=shards.leader(0), env=on_raft_ports(shards.servers)[1]))
+    spoil(shards, keys)
+    second = shards.leader(1)
+    with restoring(shards, folder):
+        wait_until("the second shard is fenced", lambda: second.status().get("state") == "fenced", pause=0.005)
+    second.kill()
+    assert b"restore" not in (second.folder / "recovery-job").read_bytes(), "the job is encrypted"
+    shutil.rmtree(folder)
+    wait_until("the first shard has begun", lambda: shards.clusters[0].servers[0].status().get("generation") == 2)
+    second.start(wait=False)
+    wait_until("both shards are restored", lambda: values(shards, keys) == {b"saved"})
+    assert {node.status()["generation"] for node in shards.servers} == {2}
+
+
+def test_an_unfinished_restore_names_its_obstacle_and_admits_no_plain_recovery(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    first, second = shards.clusters[0].servers, shards.leader(1)
+    with restoring(shards, folder):
+        wait_until("the second shard is fenced", lambda: second.status().get("state") == "fenced", pause=0.005)
+        for node in first:
+            node.kill()
+    wait_condition(second, "recovering")
+    wait_until("it names a missing node", lambda: "does not answer" in second.ask("GET", keys[1]))
+    assert f"the restore from {folder} is under way" in second.ask("GET", keys[1])
+    assert "run kiwi-ctl recover" not in second.ask("GET", keys[1])
+    assert "is unfinished" in refusal(try_recover([second], "--timeout", 1, "--yes", "--shard", 2, "--lost", 1))
+    for node in first:
+        node.start(wait=False)
+    output = recover(shards.servers, "--from", folder)
+    assert "found the restore" in output and "plan for" not in output
+    assert values(shards, keys) == {b"saved"}
+
+
+@pytest.mark.slow
+def test_a_node_that_misses_the_new_generation_joins_it_later(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    nodes = shards.clusters[0].servers
+    with restoring(shards, folder):
+        donor = wait_until("a node has taken the token", lambda: next(
+            (node for node in nodes if "generation=2" in node.log.read_text().rpartition("taking part")[2]
+             .partition("accepted a join token")[2]), None), pause=0.002)
+        late = next(node for node in nodes if node is not donor)
+        late.kill()
+    wait_until("the others serve", lambda: values(shards, keys) == {b"saved"})
+    late.start(wait=False)
+    wait_until("the node serves without an operator", lambda: late.status().get("state") == "serving")
+
+
+@pytest.mark.parametrize("rounds", [pytest.param(3, marks=pytest.mark.slow), pytest.param(50, marks=pytest.mark.soak)])
+def test_an_interrupted_restore_ends_with_all_shards_or_none(start_shards, folder, chance, rounds):
+    shards = start_shards(3, 3)
+    keys = save_and_spoil(shards, folder)
+    began = time.monotonic()
+    recover(shards.servers, "--from", folder)
+    duration = time.monotonic() - began
+    outcomes = []
+    for _ in range(rounds):
+        spoil(shards, keys)
+        victim = chance.choice([None, *chance.sample(shards.servers, 2)])
+        with restoring(shards, folder) as process:
+            time.sleep(chance.uniform(0, duration))
+            if victim:
+                victim.kill()
+                if chance.random() < 0.5:
+                    victim.start(wait=False)
+                    process.wait(PROCESS_SECONDS)
+        if victim and not victim.alive():
+            victim.start(wait=False)
+
+        def settled():
+            return not any(map(holds_job, shards.servers)) and \
+                all(node.status().get("state") == "serving" for node in shards.servers) and \
+                None not in (found := values(shards, keys)) and found
+        outcomes.append(wait_until("all nodes serve without an operator", settled))
+        assert outcomes[-1] in ({b"saved"}, {b"spoiled"})
+    print(f"{outcomes.count({b'saved'})} of {rounds} restores took effect")
+
+
+@pytest.mark.slow
+def test_all_shards_recover_by_themselves_after_a_power_cut(start_shards):
+    shards = start_shards(2, 3, args={**FAULTS, "raft.fsync": "everysec", "fault.file-layer": "no"})
+    keys = [shards.key_on(0), shards.key_on(1)]
+    spoil(shards, keys)
+    for node in shards.servers:
+        node.kill()
+    for node in shards.servers:
+        node.args["fault.boot-id"] = "after the power cut"
+        node.start(wait=False)
+    wait_until("both shards serve", lambda: values(shards, keys) == {b"spoiled"})
+    for node in shards.servers:
+        wait_condition(node, "recovered-after-power-cut")
+        assert node.status()["generation"] == 2
