@@ -21,4 +21,6 @@ identity_sim_trace(other_disk_votes files 1 snapshot remove:1:3 replace:0:2:-1:0
 identity_sim_trace(forked_members files 1 reuse:1 snapshot wipe:1 put-back remove:-1:3)
 identity_sim_trace(unwitnessed_commit nine 1 cut:-4:0:-1:1 cut:8 cut:-3 move:-1:3:2 recover:8:0:-1:1)
 identity_sim_trace(recovery_activates nine 1 cut:-2 snapshot move:-1:2:3:11 start cut:7 advice:7 put-back:-3)
+identity_sim_trace(old_site_returns files 1 cut:2 recover:2 power-cut:0:1 power-cut:1:1)
+identity_sim_trace(old_copy_crashes shards 1 cut:1 power-cut:1:1 snapshot heal put-back:1)
 identity_sim_trace(slot_passes_through nine 1 move:-1:0:2:7 snapshot move:-1:0:3:8 cut:5 put-back:-3)

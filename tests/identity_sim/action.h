@@ -24,7 +24,7 @@ enum class Verb : uint8_t {
   kCut,       // Moves the machine to the other side of the network partition (the cut).
   kHeal,      // Ends the cut.
   kDamage,    // b is 0 for the log, 1 also for the checkpoint, and 2 also for the identity.
-  kPowerCut,  // The log loses its end, and the node knows that.
+  kPowerCut,  // The log loses its end, and the node knows that. b is a Loss.
   kSnapshot,  // Saves a copy of the disk, which kPutBack restores.
   kPutBack,
   kClone,   // Copies the disk of a to b.
@@ -36,7 +36,7 @@ enum class Verb : uint8_t {
   kAdd,       // Adds machine b.
   kRemove,    // Removes node b.
   kReplace,   // Replaces node b by machine c, or by whatever has its address.
-  kRecover,   // b is a Source, and c the chosen donor.
+  kRecover,   // b is a Source, and c the chosen donor. With kAll, it covers all shards.
   kAdvice,    // Does what machine a advises.
   kMove,      // Migrates slot b to shard c.
   kUsers,     // Changes a password.
@@ -48,15 +48,11 @@ inline constexpr auto kVerbs = std::to_array<std::string_view>(
      "put-back", "clone",   "reuse",   "arrive", "backup", "create", "job",       "add",
      "remove",   "replace", "recover", "advice", "move",   "users",  "shard-add", "waive"});
 
-// A failure at one request of a command.
-enum class Slip : uint8_t {
-  kNone,
-  kStop,  // The command stops before it sends the request.
-  kLate,  // The command ends, and the request arrives with kArrive.
-  kLose,  // The reply is lost.
-  kHeal,  // The cut ends, and the servers run, before the request.
+// The part of a log that kPowerCut takes.
+enum class Loss : uint8_t {
+  kSinceCheckpoint,  // The disk has not kept what it had synced.
+  kUnsynced,         // Machine m loses its unsynced writes if bit m of Action::c is set.
 };
-inline constexpr int kSlips = 5;
 
 inline constexpr int kUntilRest = 99;
 
@@ -67,7 +63,7 @@ struct Action {
   int c = kNobody;
   int rounds = kUntilRest;  // Rounds that the servers run afterwards.
   Slip slip = Slip::kNone;
-  int slip_at = 0;  // The number of the request that fails, not counting Hello.
+  int slip_at = 0;  // The request that fails, among all of kiwi-ctl and the servers but Hello.
 
   // Returns the fields in this order, separated by colons, without the defaults at the end.
   std::string ToString() const;

@@ -29,7 +29,7 @@ bool Names(const raft::Membership& group, int machine) {
   return FindMember(group, AddressOfMachine(machine)) != nullptr;
 }
 
-// Returns the writes that a plan from the survivors must keep: those stored by an initial member
+// Returns the writes that a plan must keep: those stored by an initial member
 // that it does not list as lost, and those that a better donor would keep.
 Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan& plan,
                 const raft::Membership& ended) {
@@ -38,6 +38,7 @@ Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan
     const Drive& drive = state.machines[MachineAt(initial_member.address)].drive;
     if (std::ranges::count(ended.members, drive.id, &raft::Member::disk_id) != 0 &&
         drive.group().generation == ended.generation && !GenerationOf(state, ended).copied &&
+        request.source == Source::kSurvivors &&
         std::ranges::count(plan.lost_with, drive.node) == 0) {
       promised |= drive.stored;
     }
@@ -63,8 +64,70 @@ void NoteNewShard(State& state, const raft::Membership& group) {
   state.beyond_limits |= taken;
 }
 
-shards::SlotSet HeldBy(const Log& log) {
-  return log.shard ? log.shard->owned | log.shard->Arriving() : shards::SlotSet::All();
+bool IsBorn(const State& state, const JobPart& part) {
+  return std::ranges::any_of(state.generations, [&part](const Generation& g) {
+    return g.born && g.id == part.generation();
+  });
+}
+
+// Returns the parts that a job has left behind: another part has begun, and no later recovery has
+// taken their place.
+std::vector<const JobPart*> PartsLeft(const State& state, const Job& job) {
+  const auto is_born = [&state](const JobPart& part) { return IsBorn(state, part); };
+  if (job.parts.size() == 1 || std::ranges::none_of(job.parts, is_born)) return {};
+  std::vector<const JobPart*> left;
+  for (const JobPart& part : job.parts) {
+    const auto is_later = [&part](const JobPart& other) {
+      return other.fence.successor.shard == part.fence.successor.shard &&
+             other.generation() > part.generation();
+    };
+    const auto replaces = [&](const auto& c) {
+      return std::ranges::any_of(c->job.parts, is_later);
+    };
+    if (!is_born(part) && std::ranges::none_of(state.jobs, replaces)) left.push_back(&part);
+  }
+  return left;
+}
+
+bool HasSameDisk(const State& state, const JobContext& context, const Address& node) {
+  return state.machines[MachineAt(node)].disks == context.disks[MachineAt(node)];
+}
+
+// The nodes may end only their own generation by themselves, and only if nobody can continue it.
+void CheckAutomatic(State& state, const RecoveryPlan& plan) {
+  const raft::Membership& group = plan.initial_members.front().view->membership;
+  state.Require(plan.ended == group.generation,
+                "4: the nodes end a later generation than their own");
+  for (const Generation& g : state.generations) {
+    state.Require(g.job == nullptr || g.job->job.automatic || g.cluster_id != group.cluster_id ||
+                      g.shard != group.shard || g.id <= plan.ended ||
+                      g.id > plan.record.membership.generation,
+                  "4: an automatic recovery prevails over a later one of the operator");
+  }
+  for (int m = 0; m < state.size(); ++m) {
+    const Drive& drive = state.machines[m].drive;
+    const raft::Member* const member = FindMember(group, AddressOfMachine(m));
+    if (member == nullptr || member->disk_id != drive.id ||
+        !std::ranges::binary_search(group.voters, member->id)) {
+      continue;
+    }
+    state.Require(
+        std::ranges::count(plan.initial_members, AddressOfMachine(m), &Surveyed::address) != 0,
+        "2: the nodes recover by themselves without one of their voters");
+  }
+}
+
+// Checks the first log of a generation against what a restore or an automatic recovery promises.
+void CheckFirstLog(State& state, const Generation& generation, const Log& log, const Writes& lost) {
+  if (generation.job == nullptr || state.beyond_limits) return;
+  const JobContext& context = *generation.job;
+  const Writes earlier = WritesWhere(
+      state, [&](const Write& w) { return w.generation <= generation.synced_kept_up_to; });
+  const shards::SlotSet owned = log.shard ? log.shard->owned : shards::SlotSet::All();
+  state.Require(((log.writes ^ context.restored) & WritesIn(state, context.certain & owned)).none(),
+                "4: a restored slot differs from its newest backup");
+  state.Require((lost & earlier & WritesIn(state, owned) & ~state.unsynced).none(),
+                "4: an automatic recovery loses a write that was synced");
 }
 
 // Returns the slots that are or may become those of the shard which begins with this log.
@@ -131,7 +194,74 @@ void NoteBootstrap(State& state, const JoinToken& record) {
   }
 }
 
-void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan) {
+void PromiseRestore(const State& state, std::span<const Log> files, JobContext* context) {
+  const auto time_of = [&state](const Log& f) { return state.backup_times[f.membership->shard]; };
+  for (const Log& file : files) context->saved = context->saved | (HeldBy(file) & context->planned);
+  if (std::ranges::count(files, 0, time_of) != 0) return;
+  for (int slot = 0; slot < kSlots; ++slot) {
+    const Log* newest = nullptr;
+    for (const Log& file : files) {
+      const bool owns = !file.shard || file.shard->owned.Overlaps(RangeOf(slot));
+      if (owns && (newest == nullptr || time_of(file) > time_of(*newest))) newest = &file;
+    }
+    if (newest == nullptr || !context->planned.Overlaps(RangeOf(slot))) continue;
+    context->certain = context->certain | RangeOf(slot);
+    context->restored |= newest->writes & state.writes_in[slot];
+  }
+}
+
+void NoteJob(State& state, const JobContext& context) {
+  for (const RecoveryPlan& plan : context.plans) {
+    const raft::Membership& next = plan.record.membership;
+    state.Require(context.job.automatic || !IsSuperseded(state, next),
+                  "4: an earlier recovery prevails over a later one");
+    state.harmed |= !plan.absent.empty();
+    if (context.job.automatic) CheckAutomatic(state, plan);
+  }
+  if (!context.command.plain()) return;
+  for (const auto& earlier : state.jobs) {
+    if (earlier->command.source == Source::kSurvivors) continue;
+    for (const JobPart* const left : PartsLeft(state, earlier->job)) {
+      const auto revives = [&](const Address& node) {
+        return context.job.PartOf(node) && HasSameDisk(state, *earlier, node);
+      };
+      state.Require(std::ranges::none_of(left->nodes, revives),
+                    "5: a plain recovery brings a shard back that a job has not restored yet");
+    }
+  }
+}
+
+void NoteStored(State& state, int machine, const Job& job) {
+  const auto generation_of = [machine](const Job& j) -> uint64_t {
+    const std::optional<size_t> index = j.PartOf(AddressOfMachine(machine));
+    return index ? j.parts[*index].generation() : 0;
+  };
+  const StoredJob* const held = state.machines[machine].drive.job.get();
+  state.Require(held == nullptr || generation_of(held->job) <= generation_of(job),
+                "5: an earlier job replaces a later one");
+}
+
+void CheckJobs(State& state) {
+  for (const auto& context : state.jobs) {
+    for (const JobPart* const part : PartsLeft(state, context->job)) {
+      const bool has_runner = HasSameDisk(state, *context, part->nodes.front());
+      for (const Address& node : part->nodes) {
+        if (!HasSameDisk(state, *context, node)) continue;
+        const Machine& m = state.machines[MachineAt(node)];
+        state.Require(m.leader == kNobody,
+                      "5: a job has recovered one shard, and another serves on");
+        state.Require(
+            m.drive.job && (m.names_job() || !has_runner),
+            "5: a job has recovered one shard, and another does not say what it waits for");
+      }
+    }
+  }
+}
+
+void NotePlan(State& state, const JobContext& context, size_t index, const RecoveryPlan& plan) {
+  const RecoveryRequest& request = context.job.parts[index].request;
+  state.Require(std::ranges::includes(context.plans[index].lost_with, plan.lost_with),
+                "4: a job loses more than the operator has agreed to");
   const raft::Membership& next = plan.record.membership;
   const raft::Membership* newest = &request.group;
   bool copies = false;
@@ -154,15 +284,24 @@ void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& 
                       std::ranges::count(plan.absent, AddressOfMachine(m), AddressOf) != 0,
                   "3: a plan does not name a machine that may serve on");
   }
-  for (const Generation& g : state.generations) {
-    state.Require(g.cluster_id != next.cluster_id || g.shard != next.shard || !g.born ||
-                      g.id <= next.generation,
-                  "4: an earlier recovery prevails over a later one");
-  }
-  if (request.source != Source::kSurvivors) return;
   const Writes promised = Promised(state, request, plan, *newest);
   Generation& generation = GenerationOf(state, next);
-  generation.promised = promised;
+  state.Require(generation.job == nullptr || copies ||
+                    !HasSameDisk(state, context, context.job.parts[index].nodes.front()),
+                "5: a runner makes two records for one generation");
+  generation.job = &context;
+  const auto is_same = [&](const Address& node) { return HasSameDisk(state, context, node); };
+  if (context.job.automatic && std::ranges::all_of(context.job.parts[index].nodes, is_same))
+    generation.synced_kept_up_to = plan.ended;
+  if (request.source == Source::kNothing) return;
+  generation.promised = promised & ~WritesIn(state, context.saved);
+  if (request.source == Source::kFile) {
+    generation.informed = std::ranges::any_of(plan.initial_members, [&](const Surveyed& node) {
+      const Drive& drive = state.machines[MachineAt(node.address)].drive;
+      return drive.kind == Disk::kIntact && state.Has(drive.log, state.newest_entry[next.shard]);
+    });
+    return;
+  }
   generation.lossless_up_to = plan.lost_with.empty() && !copies
                                   ? plan.initial_members.front().view->membership.generation
                                   : 0;
@@ -187,18 +326,25 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
     NoteNewShard(state, group);
     state.machines[machine].added_as = group.shard;
   }
-  if (!state.Has(log, state.newest_entry[group.shard])) NoteForgetful(state, group.shard);
+  generation.born = true;
+  if (IsSuperseded(state, group)) {  // The job has waited, and a later one has overtaken it.
+    state.conceded |= OwedBy(state, group) & ~log.writes;
+    return;
+  }
+  if (!generation.informed && !state.Has(log, state.newest_entry[group.shard]))
+    NoteForgetful(state, group.shard);
   const Writes lost = OwedBy(state, group) & WritesIn(state, AtStake(state, log)) & ~log.writes;
   const Writes all = WritesWhere(state, [&](const Write& w) {
     return log.shard ? generation.lossless_up_to != 0 && !IsSuperseded(state, drive.group())
                      : w.generation <= generation.lossless_up_to;
   });
   // The plan lists the slots that the donor does not have.
-  const Writes kept = WritesIn(state, HeldBy(drive.log)) & (generation.promised | all);
+  const Writes kept =
+      WritesIn(state, HeldBy(drive.log)) & (generation.promised | all) & ~state.conceded;
   state.Require((lost & kept).none() || state.beyond_limits,
                 "4: a recovery loses a write that its plan has not listed");
+  CheckFirstLog(state, generation, log, lost);
   state.owed &= ~lost;
-  generation.born = true;
 }
 
 void NoteCopy(State& state, const Drive& copy) {
@@ -245,14 +391,23 @@ void NoteWaiver(State& state, int leader) {
         IsSuperseded(state, other.drive.group())) {
       continue;
     }
-    for (int slot = 0; slot < kSlots; ++slot) {
+    state.Require(other.drive.id != waived.drive.id ||
+                      other.drive.group().generation != own.generation() ||
+                      std::ranges::count(own.directory.Find(own.id)->nodes, AddressOfMachine(m),
+                                         &shards::NodeInfo::address) == 0,
+                  "3: a copy is waived while its original serves");
+    for (int slot = 0; slot < kSlots && other.drive.group().shard != own.id; ++slot) {
       state.Require(state.beyond_limits || !own.owned.Overlaps(RangeOf(slot)) ||
                         EpochOf(other.drive.log, slot) <= EpochOf(waived.drive.log, slot),
                     "3: a waiver overrules a shard that knows of a later owner");
     }
   }
   // The plan of a waiver names the risk of an older or a second copy.
-  state.beyond_limits |= state.forgetful[own.id] || IsSuperseded(state, waived.drive.group());
+  const auto is_twin = [&](const Machine& m) {
+    return &m != &waived && m.drive.id == waived.drive.id;
+  };
+  state.beyond_limits |= std::ranges::any_of(state.machines, is_twin) || state.forgetful[own.id] ||
+                         IsSuperseded(state, waived.drive.group());
 }
 
 bool CheckService(State& state, int leader, int slot) {

@@ -1,6 +1,9 @@
 // Checks of acknowledged and lost writes. README.md states the invariants and their limits.
 #pragma once
 
+#include <cstddef>
+#include <span>
+
 #include "identity_sim/state.h"
 #include "raft/identity/recovery.h"
 
@@ -11,8 +14,17 @@ bool IsSuperseded(const State& state, const raft::Membership& group);
 // Notes a bootstrap record for a new cluster, and checks that its nodes do not belong to an
 // existing cluster.
 void NoteBootstrap(State& state, const JoinToken& record);
-// Notes what a confirmed plan promises, and checks the plan against the real state of the nodes.
-void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan);
+// Notes in the job which writes the backups `files` must bring back.
+void PromiseRestore(const State& state, std::span<const Log> files, JobContext* context);
+// Checks a job that is about to be committed.
+void NoteJob(State& state, const JobContext& context);
+// Checks that a node may store `job` in place of the one that it has.
+void NoteStored(State& state, int machine, const Job& job);
+// Notes what the final plan of a part promises, and checks it against the agreed plan and the real
+// state of the nodes.
+void NotePlan(State& state, const JobContext& context, size_t index, const RecoveryPlan& plan);
+// Checks that no job has come to rest halfway without saying so.
+void CheckJobs(State& state);
 // Call when a disk accepts a join token, with the log that it begins with. The first disk of a
 // generation must have the writes that the plan promised to keep. Any other write may then be lost.
 void NoteToken(State& state, int machine, const JoinToken& token, const Log& log);

@@ -47,6 +47,7 @@ void Print(State& state, const Action& action) {
                machine.up ? NameOf(Servers(state).Describe(m).state) : "down",
                kDisks[static_cast<size_t>(drive.kind)], machine.leader == m ? "/leader" : "",
                GenerationNumber(drive.group().generation), drive.node, drive.log.writes.count());
+    if (drive.job) fmt::print(" {}", machine.blocked() ? "blocked" : "job");
     if (!drive.log.shard) continue;
     fmt::print(" u{} s", drive.log.users);
     for (int slot = 0; slot < kSlots; ++slot) {
@@ -91,7 +92,10 @@ int FindMutants() {
     while (finding.violation.empty() && counts.sequences < kSeedsMax)
       finding = SearchSeed(*FindLayout(layout), counts.sequences, &counts);
     fmt::print("{} ({} seeds): ", what, counts.sequences);
-    if (!Report(finding)) continue;
+    // The same seed must pass without the bug, or the violation proves nothing.
+    active_mutant = Mutant::kNone;
+    if (!Report(finding) && Report(SearchSeed(*FindLayout(layout), counts.sequences - 1, &counts)))
+      continue;
     fmt::print("NOT FOUND\n");
     ++missed;
   }

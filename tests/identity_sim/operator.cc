@@ -1,10 +1,14 @@
 #include "identity_sim/operator.h"
 
 #include <algorithm>
+#include <map>
 #include <set>
+#include <utility>
 
 #include "identity_sim/ledger.h"
+#include "identity_sim/link.h"
 #include "identity_sim/mutant.h"
+#include "identity_sim/recover.h"
 #include "identity_sim/servers.h"
 #include "identity_sim/shards.h"
 #include "raft/identity/admission.h"
@@ -13,81 +17,53 @@
 namespace kiwi::identity::sim {
 namespace {
 
-// Returns the shard for which the machine was set up, or whose disk a spare has.
-shards::ShardId ShardOf(const State& state, int machine) {
-  const int size = state.layout->shard_size;
-  if (size != 0 && machine < size * state.layout->shards) return 1 + machine / size;
-  const Machine& m = state.machines[machine];
-  return m.added_as != shards::kNoShard ? m.added_as : m.drive.group().shard;
-}
-
 // Performs one action. The operator is on the same side of the cut as the machine that the action
 // names.
-class Operator final : public Nodes {
+class Operator {
  public:
   Operator(State& state, const Action& action)
       : state_(state),
         servers_(state),
         action_(action),
-        cut_(action.a > kAll && state.machines[action.a].cut) {}
+        link_(state, action.a > kAll && state.machines[action.a].cut) {}
 
   void Act();
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const Request& request) override;
 
  private:
   void Harm(int m);
-  Result<std::string> Send(int machine, const Request& request);
+  void CutPower(int m);
   int FindLeader(int machine) const;
   void Create(const std::vector<int>& machines, bool stores_record);
   bool Add(int leader, int machine);
   void Replace(int leader, raft::NodeId id, int machine);
   void AddShard(int machine);
-  // Returns kAborted if the shard needs no recovery.
-  Status RecoverFrom(int machine, Source source, raft::NodeId donor);
-  Status Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed, RecoveryPlan& plan);
-  // Fills answering_ and stored_, and returns what they know of the machine's shard.
-  raft::Membership SurveyShards(int machine);
-  Result<shards::GenerationStart> PlanStart(const raft::Membership& group);
+  void Backup(int leader);
+  Status RunRecover(const Command& command);
+  Status Repeat(const JobContext& job, int machine);
   void FollowAdvice(int machine);
 
   State& state_;
   Servers servers_;
   const Action action_;
-  bool cut_;
-  int requests_ = 0;
-  bool stopped_ = false;
-  // The findings of the latest recovery.
-  std::vector<Surveyed> surveyed_;
-  std::vector<shards::ShardState> answering_;
-  std::vector<shards::ShardState> stored_;
-  uint64_t users_ = 0;
+  Link link_;
+  std::vector<Surveyed> surveyed_;     // By the latest recovery.
+  const JobContext* found_ = nullptr;  // The stored job that it has found.
 };
 
-Result<std::string> Operator::Send(int machine, const Request& request) {
-  static const Status kSilent(StatusCode::kNetwork, "no reply");
-  const bool counts = !std::holds_alternative<Hello>(request);
-  const Slip slip = counts && requests_++ == action_.slip_at ? action_.slip : Slip::kNone;
-  if (slip == Slip::kHeal) {
-    for (Machine& m : state_.machines) m.cut = cut_ = false;
-    servers_.Run(kUntilRest);
+void Operator::CutPower(int m) {
+  Machine& machine = state_.machines[m];
+  Drive& drive = machine.drive;
+  const bool accepted = static_cast<Loss>(action_.b) == Loss::kUnsynced;
+  if (!accepted) {
+    drive.log = drive.checkpoint;
+    ++machine.disks;
+  } else if (drive.synced && (action_.c >> m & 1) != 0) {
+    state_.unsynced |= drive.log.writes & ~drive.synced->writes;
+    drive.log = *drive.synced;
   }
-  if (slip == Slip::kLate) state_.late = std::make_shared<LateRequest>(machine, request);
-  stopped_ |= slip == Slip::kStop || slip == Slip::kLate;
-  const Machine& callee = state_.machines[machine];
-  if (stopped_ || !callee.up || callee.cut != cut_) return kSilent;
-  if (counts) servers_.Serve();
-  Result<std::string> reply = servers_.Handle(machine, request);
-  if (slip == Slip::kLose) return kSilent;
-  return reply;
-}
-
-std::vector<Result<std::string>> Operator::CallEach(std::span<const Address> addresses,
-                                                    const Request& request) {
-  std::vector<Result<std::string>> replies;
-  replies.reserve(addresses.size());
-  for (const Address& address : addresses) replies.push_back(Send(MachineAt(address), request));
-  return replies;
+  drive.synced.reset();
+  drive.lost_unsynced = accepted && (drive.lost_unsynced || !drive.maybe_short);
+  drive.maybe_short = true;
 }
 
 void Operator::Harm(int m) {
@@ -107,6 +83,7 @@ void Operator::Harm(int m) {
     case Verb::kStart:
       machine.up = true;
       if (Planted(Mutant::kFenceNotDurable)) drive.fenced_by = 0;
+      if (Planted(Mutant::kJobNotDurable)) drive.job.reset();
       break;
     case Verb::kCut:
       machine.cut = !machine.cut;
@@ -119,15 +96,19 @@ void Operator::Harm(int m) {
       drive.kind = Disk::kDamaged;
       drive.record.reset();
       if (action_.b > 0) drive.checkpoint = {.membership = drive.checkpoint.membership};
-      if (action_.b > 1) drive.checkpoint = {};
-      if (action_.b > 1) drive.fenced_by = 0;
-      if (action_.b > 1) drive.forked = false;
+      if (action_.b > 1) {
+        drive.checkpoint = {};
+        drive.fenced_by = 0;
+        drive.forked = false;
+        drive.job.reset();
+      }
       drive.log = drive.checkpoint;
+      drive.synced.reset();
+      ++machine.disks;
       break;
     case Verb::kPowerCut:
       if (!intact) return;
-      drive.log = drive.checkpoint;
-      drive.maybe_short = true;
+      CutPower(m);
       break;
     case Verb::kSnapshot:
       if (!machine.foreign) machine.shelved = drive;
@@ -136,6 +117,7 @@ void Operator::Harm(int m) {
       if (!machine.shelved) return;
       drive = *machine.shelved;
       drive.copy = true;
+      ++machine.disks;
       machine.foreign = false;
       break;
     default:
@@ -155,11 +137,11 @@ int Operator::FindLeader(int machine) const {
 void Operator::Create(const std::vector<int>& machines, bool stores_record) {
   std::vector<Address> addresses(machines.size());
   std::ranges::transform(machines, addresses.begin(), AddressOfMachine);
-  const std::vector<Surveyed> nodes = Survey(*this, addresses);
+  const std::vector<Surveyed> nodes = Survey(link_, addresses);
   const bool stored = stores_record && state_.job_record;
   if (stored && !Planted(Mutant::kRecordNotStored)) {
     if (CheckUnspent(nodes, *state_.job_record).ok())
-      (void)Deliver(*this, nodes, *state_.job_record);
+      (void)Deliver(link_, nodes, *state_.job_record);
     return;
   }
   const Result<JoinToken> record = PlanBootstrap(nodes, 0, 1, servers_);
@@ -167,7 +149,7 @@ void Operator::Create(const std::vector<int>& machines, bool stores_record) {
   state_.Require(!stored, "2: a repeated job bootstraps a second cluster");
   NoteBootstrap(state_, *record);
   if (stores_record) state_.job_record = std::make_shared<JoinToken>(*record);
-  (void)Deliver(*this, nodes, *record);
+  (void)Deliver(link_, nodes, *record);
 }
 
 bool Operator::Add(int leader, int machine) {
@@ -201,10 +183,10 @@ void Operator::Replace(int leader, raft::NodeId id, int machine) {
   Result<JoinToken> token = Appoint(group, own.node, view, id, servers_);
   if (!token.ok()) return;
   state_.Require(!mistyped, "4: replace wipes another member");
-  cut_ = state_.machines[leader].cut;
+  link_.set_cut(state_.machines[leader].cut);
   servers_.CommitLearner(leader, *token->membership.Find(id));
   token->membership = own.group();
-  (void)Call(AddressOfMachine(machine), Adopt{*token});
+  (void)link_.Call(AddressOfMachine(machine), Adopt{*token});
 }
 
 void Operator::AddShard(int machine) {
@@ -212,138 +194,73 @@ void Operator::AddShard(int machine) {
   addresses.insert(addresses.begin(), AddressOfMachine(machine));
   for (int m = 0; m < state_.size(); ++m) {
     const Machine& first = state_.machines[m];
-    if (first.leader == m && first.cut == cut_ && first.drive.group().shard == shards::kFirstShard)
-      return (void)Shards(state_).Add(m, *this, addresses);
+    if (first.leader == m && first.cut == link_.cut() &&
+        first.drive.group().shard == shards::kFirstShard)
+      return (void)Shards(state_).Add(m, link_, addresses);
   }
 }
 
-Status Operator::Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed,
-                         RecoveryPlan& plan) {
-  if (Planted(Mutant::kNoSecondPlan) && plan.record.staged.empty()) plan = confirmed;
-  if (Planted(Mutant::kAbsentNotNamed)) plan.absent.clear();
-  if (request.source == Source::kFile) {
-    KIWI_ASSIGN_OR_RETURN(plan.record.staged, Call(plan.initial_members.front().address,
-                                                   WriteStaged{request.group.shard}));
+void Operator::Backup(int leader) {
+  for (int m = 0; m < state_.size(); ++m) {
+    const Machine& machine = state_.machines[m];
+    const Drive& drive = machine.drive;
+    if (machine.leader != m || (m != leader && (!drive.log.shard || action_.a != kAll))) continue;
+    const bool sound = servers_.Describe(m).state == identity::State::kServing &&
+                       !IsSuperseded(state_, drive.group());
+    state_.backups[drive.group().shard] = drive.log;
+    state_.backup_times[drive.group().shard] = sound ? ++state_.time_s : 0;
   }
-  NotePlan(state_, request, plan);
-  if (Planted(Mutant::kDonorLast))
-    (void)Call(plan.initial_members.back().address, Adopt{plan.record});
-  return {};
 }
 
-raft::Membership Operator::SurveyShards(int machine) {
-  raft::Membership group{.shard = ShardOf(state_, machine)};
-  answering_.clear();
-  for (const Machine& m : state_.machines) {
-    if (!m.up || m.cut != cut_ || m.drive.kind != Disk::kIntact || !m.drive.log.shard) continue;
-    answering_.push_back(*m.drive.log.shard);
-    users_ = std::max(users_, m.drive.log.users);
-  }
-  // The cluster id is that of the first bootstrap.
-  group.cluster_id = state_.generations.front().cluster_id;
-  shards::Directory directory = shards::NewestDirectory(answering_);
-  directory.Merge(shards::NewestDirectory(stored_));
-  const shards::ShardInfo* const entry = directory.Find(group.shard);
-  if (entry == nullptr) return group;
-  group.generation = entry->generation;
-  for (const shards::NodeInfo& node : entry->nodes)
-    group.Put({.id = node.id, .raft_host = node.address.host, .raft_port = node.address.port});
-  return group;
+Status Operator::RunRecover(const Command& command) {
+  RecoverRun run(state_, link_, command, action_.rounds);
+  const Status status = run.Run();
+  surveyed_ = run.surveyed();
+  found_ = run.found();
+  return status;
 }
 
-// An operator who follows advice names other shards as lost if nothing else helps.
-Result<shards::GenerationStart> Operator::PlanStart(const raft::Membership& group) {
-  Result<shards::GenerationStart> start = shards::PlanGeneration(group, answering_, stored_, {});
-  if (!start.ok() && action_.verb == Verb::kAdvice) {
-    start = shards::PlanGeneration(group, answering_, stored_,
-                                   std::array<shards::ShardId, kShardIdMax>{1, 2, 3, 4, 5});
-    state_.beyond_limits |= start.ok();
-  }
-  if (start.ok() && !Planted(Mutant::kOldUsersRestored)) start->users.version = users_;
-  if (start.ok() && Planted(Mutant::kBackupOwnsSlots) && !stored_.empty())
-    start->directory.slots.Assign(stored_.front().owned, group.shard, 1000);
-  return start;
-}
-
-Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
-  RecoveryRequest request{.source = source, .donor = donor};
-  if (!Planted(Mutant::kEarlierRecoveryWins)) request.time_s = ++state_.time_s;
-  const bool sharded = state_.layout->shard_size != 0;
-  stored_.clear();
-  if (source == Source::kFile) {
-    const std::optional<Log>& backup = state_.backups[ShardOf(state_, machine)];
-    if (!backup) return {StatusCode::kNotFound, "no backup"};
-    const raft::Membership& saved = *backup->membership;
-    request.group = {
-        .cluster_id = saved.cluster_id, .shard = saved.shard, .generation = saved.generation};
-    if (sharded) stored_.push_back(*backup->shard);
-  }
-  if (sharded) request.group = SurveyShards(machine);
-  surveyed_ = SurveyGroup(*this, {AddressOfMachine(machine)}, request.group);
-  const auto is_behind = [this](const Surveyed& node) {
-    const int m = MachineAt(node.address);
-    return node.view && state_.machines[m].leader == m &&
-           state_.machines[m].checked.state == identity::State::kNeedsRecovery;
-  };
-  const bool asked = source != Source::kSurvivors || donor != raft::kNoNode ||
-                     std::ranges::any_of(surveyed_, is_behind);
-  std::vector<Surveyed> seen = surveyed_;
-  for (Surveyed& node : seen) {
-    if (Planted(Mutant::kEmptyCanLead) && node.view && node.view->disk == Disk::kEmpty)
-      node.view->disk = Disk::kIntact;
-  }
-  if (!asked && !Planted(Mutant::kRecoverAlways) && CanContinue(seen, request.group))
-    return {StatusCode::kAborted, "nothing to do"};
-  KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan, PlanRecovery(request, surveyed_, servers_));
-  const auto is_sound = [&](const Surveyed& node) {
-    const Machine& m = state_.machines[MachineAt(node.address)];
-    return m.leader != kNobody && m.leader == state_.machines[machine].leader &&
-           !IsSuperseded(state_, m.drive.group());
-  };
-  state_.Require(asked || !std::ranges::all_of(plan.initial_members, is_sound),
-                 "2: recover ends a generation that can continue");
-  for (const Machine& m : state_.machines) {
-    const raft::Membership& group = m.drive.group();
-    state_.Require(asked || m.leader == kNobody || m.cut != cut_ ||
-                       !SameShard(group, plan.record.membership) ||
-                       group.generation != plan.ended ||
-                       FindMember(group, AddressOfMachine(machine)) == nullptr ||
-                       state_.machines[machine].drive.fenced_by != group.generation,
-                   "2: recover at a fenced node ends the generation that has fenced it");
-  }
-  std::vector<std::vector<std::string>> commands;
-  if (sharded) {
-    KIWI_ASSIGN_OR_RETURN(const shards::GenerationStart start, PlanStart(plan.record.membership));
-    commands = CommandsFor(start);
-  }
-  const auto prepare = [&](RecoveryPlan& last) {
-    KIWI_RETURN_IF_ERROR(Prepare(request, plan, last));
-    last.record.commands = commands;
-    return Status();
-  };
-  return Recover(*this, request, plan, servers_, prepare).status();
+// If its donor has lost its data since, the operator repeats a command without that choice.
+Status Operator::Repeat(const JobContext& job, int machine) {
+  Command command = job.command;
+  if (state_.layout->shard_size == 0) command.machine = machine;
+  command.may_name_lost = true;
+  command.donor = raft::kNoNode;
+  command.all_shards |= job.job.automatic;
+  return RunRecover(command);
 }
 
 // Where a message offers a choice, this takes the one that loses least.
 void Operator::FollowAdvice(int machine) {
-  if (!state_.machines[machine].up) return;
-  const auto [state, reason, advice] = servers_.Describe(machine);
+  const Machine& m = state_.machines[machine];
+  if (!m.up) return;
+  auto [state, reason, advice] = servers_.Describe(machine);
+  if (state != identity::State::kServing && m.names_job()) {
+    if (Repeat(state_.ContextOf(m.drive.job->job), machine).ok()) return;
+    advice = Advice::kRecover;
+  }
   if (state == identity::State::kFenced && advice == Advice::kNone) {  // "Stop this copy."
     servers_.Wipe(machine);
+    state_.machines[machine].foreign = false;
     state_.machines[machine].Restart();
     return servers_.Disconnect();
   }
-  if (state == identity::State::kWaiting && advice == Advice::kNone &&
-      state_.machines[machine].drive.log.shard) {  // "kiwi-ctl shard add lists it."
-    return AddShard(machine);
-  }
+  if (state == identity::State::kWaiting && advice == Advice::kNone && m.drive.log.shard)
+    return AddShard(machine);  // "kiwi-ctl shard add lists it."
   if (advice == Advice::kNone) return;
-  Status recovered = RecoverFrom(machine, Source::kSurvivors, raft::kNoNode);
-  if (recovered.code() == StatusCode::kInvalidArgument && advice != Advice::kAdd) {
-    recovered = RecoverFrom(machine, Source::kFile, raft::kNoNode);
+  const auto recover = [&](Source source) {
+    return RunRecover({.machine = machine, .source = source, .may_name_lost = true});
+  };
+  Status recovered = RunRecover({.machine = machine, .all_shards = true});
+  if (recovered.code() == StatusCode::kFailedPrecondition && Repeat(*found_, machine).ok()) return;
+  if (!recovered.ok() && state_.layout->shard_size != 0) recovered = recover(Source::kSurvivors);
+  const bool impossible = recovered.code() == StatusCode::kInvalidArgument ||
+                          recovered.code() == StatusCode::kFailedPrecondition;
+  if (impossible && advice != Advice::kAdd) {
+    recovered = recover(Source::kFile);
     if (!recovered.ok() && advice == Advice::kCreate && state_.layout->shard_size == 0)
       return Create(state_.layout->initial_members, false);
-    if (!recovered.ok()) (void)RecoverFrom(machine, Source::kNothing, raft::kNoNode);
+    if (!recovered.ok()) (void)recover(Source::kNothing);
     return;
   }
   if (recovered.code() != StatusCode::kAborted) return;
@@ -361,7 +278,7 @@ void Operator::FollowAdvice(int machine) {
 void Operator::Act() {
   const auto [verb, a, b, c, rounds, slip, slip_at] = action_;
   for (int m = 0; m < state_.size(); ++m) {
-    if (a == m || a == kAll || a == AllOf(static_cast<int>(ShardOf(state_, m)))) Harm(m);
+    if (a == m || a == kAll || a == AllOf(static_cast<int>(state_.ShardOf(m)))) Harm(m);
   }
   servers_.Disconnect();
   const int leader = FindLeader(a);
@@ -376,6 +293,7 @@ void Operator::Act() {
       if (a == b || state_.machines[a].drive.kind == Disk::kUninitialized) return;
       state_.machines[b].drive = state_.machines[a].drive;
       state_.machines[b].drive.copy = true;
+      ++state_.machines[b].disks;
       state_.machines[b].Restart();
       return servers_.Disconnect();
     case Verb::kArrive:
@@ -388,7 +306,11 @@ void Operator::Act() {
     case Verb::kJob:
       return Create(state_.layout->initial_members, true);
     case Verb::kRecover:
-      (void)RecoverFrom(std::max(a, 0), static_cast<Source>(b), std::max(c, 0));
+      (void)RunRecover(
+          {.machine = std::max(a, 0),
+           .source = static_cast<Source>(b),
+           .donor = static_cast<raft::NodeId>(std::max(c, 0)),
+           .all_shards = a == kAll && static_cast<Source>(b) != Source::kNothing && c <= 0});
       return;
     case Verb::kMove:
       return Shards(state_).Move(b, c);
@@ -397,12 +319,7 @@ void Operator::Act() {
     case Verb::kShardAdd:
       return AddShard(b);
     case Verb::kBackup:
-      for (int m = 0; m < state_.size(); ++m) {
-        const Drive& drive = state_.machines[m].drive;
-        if (state_.machines[m].leader == m && (m == leader || drive.log.shard))
-          state_.backups[drive.group().shard] = drive.log;
-      }
-      return;
+      return Backup(leader);
     case Verb::kAdvice:
       return FollowAdvice(std::max(a, 0));
     default:
@@ -416,6 +333,21 @@ void Operator::Act() {
   if (verb == Verb::kReplace) Replace(leader, id, c);
   if (verb == Verb::kRemove && id != own.node && own.group().Find(id) != nullptr)
     servers_.CommitRemoval(leader, id);
+}
+
+// Returns true if the nodes must get over the action by themselves.
+bool IsGentle(const State& state, const Action& action) {
+  constexpr std::array kGentle = {Verb::kCrash,  Verb::kStart,    Verb::kCut,
+                                  Verb::kHeal,   Verb::kSnapshot, Verb::kArrive,
+                                  Verb::kBackup, Verb::kMove,     Verb::kUsers};
+  const auto has_job = [](const Machine& m) { return m.drive.job != nullptr; };
+  if (action.verb == Verb::kPowerCut)
+    return static_cast<Loss>(action.b) == Loss::kUnsynced &&
+           std::ranges::none_of(state.machines, has_job);
+  if (action.verb == Verb::kRecover)
+    return action.a == kAll && action.c == kNobody &&
+           static_cast<Source>(action.b) != Source::kNothing;
+  return std::ranges::count(kGentle, action.verb) != 0;
 }
 
 // Returns a machine that should serve and does not, or kNobody. It prefers one with advice, from
@@ -437,12 +369,14 @@ int FindUnserved(State& state, int first) {
                        !state.listed[state.machines[m].added_as];
     const shards::ShardId added_as = state.machines[m].added_as;
     if (added_as != shards::kNoShard && !state.listed[added_as] &&
-        state.machines[m].drive.kind != Disk::kIntact) {
+        (state.machines[m].drive.kind != Disk::kIntact || state.machines[m].leader == kNobody)) {
       continue;  // A shard that was never listed has nothing to recover.
     }
     const Condition condition = servers.Describe(m);
     if (spare || condition.state == identity::State::kServing) continue;
-    if (condition.advice != Advice::kNone || condition.state == identity::State::kFenced) return m;
+    if (condition.advice != Advice::kNone || state.machines[m].names_job() ||
+        condition.state == identity::State::kFenced)
+      return m;
     found = m;
   }
   return found;
@@ -473,10 +407,8 @@ void CheckSlots(State& state) {
                 "7: a slot ends without service");
 }
 
-}  // namespace
-
-State Begin(const Layout& layout, uint64_t seed) {
-  State state{.layout = &layout, .random = Random(seed)};
+State SetUp(const Layout& layout) {
+  State state{.layout = &layout, .random = Random(~uint64_t{0} / 3)};
   state.machines.resize(layout.peers.size());
   for (int m = 0; m < state.size(); ++m) Servers(state).Wipe(m);
   if (layout.bootstrapped) Play(state, {Verb::kCreate});
@@ -484,10 +416,26 @@ State Begin(const Layout& layout, uint64_t seed) {
     Play(state, {Verb::kShardAdd, kAll, (id - 1) * layout.shard_size});
     Play(state, {Verb::kMove, kAll, id, id});
   }
+  state.harmed = !layout.bootstrapped;
+  return state;
+}
+
+}  // namespace
+
+State Begin(const Layout& layout, uint64_t seed) {
+  // Setting a cluster up takes as long as a short sequence, so all seeds share the result.
+  static std::map<std::pair<const Layout*, Mutant>, State> starts;
+  const auto [start, is_new] = starts.try_emplace({&layout, active_mutant});
+  if (is_new) start->second = SetUp(layout);
+  State state = start->second;
+  state.random = Random(seed);
   return state;
 }
 
 void Play(State& state, const Action& action) {
+  state.slip = action.slip;
+  state.requests_until_slip = action.slip_at;
+  state.harmed |= !IsGentle(state, action);
   Operator(state, action).Act();
   Servers servers(state);
   servers.Serve();
@@ -509,6 +457,8 @@ void Finish(State& state, FunctionRef<void(const Action&)> played) {
   for (int commands = 0; state.violation.empty(); ++commands) {
     machine = FindUnserved(state, machine + 1);
     if (machine == kNobody) return CheckSlots(state);
+    state.Require(state.harmed || std::ranges::any_of(state.machines, &Machine::blocked),
+                  "7: the nodes need an operator, although no disk has lost a synced write");
     state.Require(commands < 3 * state.size(), "7: the advice does not lead to service");
     play({Verb::kAdvice, machine});
   }

@@ -100,7 +100,8 @@ Actions Alphabet(const Layout& layout) {
       {Verb::kRecover, 0, kFile},
       {Verb::kRecover, 2, kNothing},
       {Verb::kRecover, 1, 0, 2},
-      {.verb = Verb::kRecover, .a = 0, .slip = Slip::kStop, .slip_at = 1},
+      {.verb = Verb::kRecover, .a = 0, .slip = Slip::kStop, .slip_at = 5},  // Amid the fences.
+      {Verb::kPowerCut, kAll, static_cast<int>(Loss::kUnsynced)},
       {.verb = Verb::kRecover, .a = 1, .rounds = 0},
   };
   if (!layout.bootstrapped) {
@@ -130,10 +131,16 @@ Action DrawAction(Random& random, int machines) {
   if (x.verb == Verb::kDamage || (x.verb == Verb::kRecover && random.OneIn(2))) x.b = below(3);
   if (x.verb == Verb::kReplace && random.OneIn(2)) x.c = below(machines);
   if (x.verb == Verb::kRecover && x.b == 0 && random.OneIn(3)) x.c = 1 + below(machines);
+  if (x.verb == Verb::kPowerCut && random.OneIn(2)) {
+    x.b = static_cast<int>(Loss::kUnsynced);
+    if (random.OneIn(2)) x.c = below(1U << machines);
+  }
   if (random.OneIn(4)) x.rounds = below(3);
-  if (x.verb >= Verb::kCreate && random.OneIn(3)) {
+  const bool runs_job =
+      x.verb == Verb::kRecover || x.verb == Verb::kAdvice || x.verb == Verb::kPowerCut;
+  if ((x.verb >= Verb::kCreate || runs_job) && random.OneIn(3)) {
     x.slip = static_cast<Slip>(below(kSlips));
-    x.slip_at = below(6);
+    x.slip_at = below(runs_job ? 4 * machines : 6);
   }
   return x;
 }
@@ -149,7 +156,7 @@ Action DrawForShards(Random& random, const Layout& layout) {
             .rounds = random.OneIn(4) ? below(3) : kUntilRest,
             .slip = random.OneIn(2) ? static_cast<Slip>(below(kSlips)) : Slip::kNone};
   }
-  if (random.OneIn(12)) return {Verb::kWaive, below(size * kShards)};
+  if (random.OneIn(12)) return {Verb::kWaive, below(layout.peers.size())};
   if (random.OneIn(4)) {
     return {Verb::kMove, kAll, below(kSlots), 1 + below(kShards + adds),
             random.OneIn(2) ? below(14) : kUntilRest};
@@ -167,6 +174,54 @@ Action DrawForShards(Random& random, const Layout& layout) {
   if (harms && (x.a == kAll ? x.verb != Verb::kStart : random.OneIn(2)))
     x.a = AllOf(1 + below(kShards));
   return x;
+}
+
+// Draws power cuts, restores and whatever interrupts them, but no fault of a disk.
+Action DrawGentle(Random& random, const Layout& layout) {
+  const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
+  const auto machines = static_cast<int>(layout.peers.size());
+  constexpr std::array kGentle = {Verb::kCrash,    Verb::kStart,    Verb::kStart,   Verb::kCut,
+                                  Verb::kHeal,     Verb::kArrive,   Verb::kBackup,  Verb::kBackup,
+                                  Verb::kPowerCut, Verb::kPowerCut, Verb::kRecover, Verb::kRecover,
+                                  Verb::kMove,     Verb::kMove,     Verb::kMove};
+  Action x{kGentle[below(kGentle.size() - (layout.shard_size == 0 ? 3 : 0))]};
+  if (x.verb == Verb::kMove)
+    return {x.verb, kAll, below(kSlots), 1 + below(kShards),
+            random.OneIn(2) ? below(14) : kUntilRest};
+  if (x.verb == Verb::kCrash || x.verb == Verb::kCut ||
+      (x.verb != Verb::kRecover && random.OneIn(3)))
+    x.a = below(machines);
+  if (x.verb == Verb::kRecover && !random.OneIn(4)) x.b = static_cast<int>(Source::kFile);
+  if (x.verb == Verb::kPowerCut) {
+    x.b = static_cast<int>(Loss::kUnsynced);
+    x.c = below(1U << machines);
+  }
+  if (random.OneIn(4)) x.rounds = below(6);
+  if (random.OneIn(2)) {
+    x.slip = static_cast<Slip>(below(kSlips));
+    x.slip_at = below(4 * machines);
+  }
+  return x;
+}
+
+// Draws the few actions that lead an old or a second copy to a waiver or a power cut.
+Action DrawAroundCopies(Random& random, const Layout& layout) {
+  const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
+  const bool has_spare = layout.shard_size == 1 && layout.shards == kShards;
+  const std::array<Action, 10> choices = {{
+      {Verb::kSnapshot},
+      {Verb::kMove, kAll, below(kSlots), 1 + below(kShards)},
+      {Verb::kCrash, AllOf(1)},
+      {Verb::kCrash, AllOf(1 + below(kShards))},
+      {Verb::kPowerCut, kAll, static_cast<int>(Loss::kUnsynced)},
+      {Verb::kStart, AllOf(1 + below(kShards))},
+      {Verb::kPutBack, AllOf(1 + below(kShards))},
+      {Verb::kWaive, below(layout.peers.size())},
+      {Verb::kWaive, below(layout.peers.size())},
+      has_spare ? Action{Verb::kClone, below(kShards), kShards, kNobody, below(2) * kUntilRest}
+                : Action{Verb::kUsers},
+  }};
+  return choices[below(choices.size())];
 }
 
 Finding Describe(const State& state, uint64_t seed, const Actions& actions) {
@@ -223,9 +278,17 @@ Finding SearchAll(const Layout& layout, int depth, Counts* counts) {
 Finding SearchSeed(const Layout& layout, uint64_t seed, Counts* counts) {
   Random random(~seed);
   Actions actions(6 + random.Below(20));
+  const bool gentle = layout.bootstrapped && random.OneIn(5);
+  const bool copies = layout.shard_size != 0 && !gentle && random.OneIn(8);
   for (Action& action : actions) {
-    action = layout.shard_size != 0 ? DrawForShards(random, layout)
-                                    : DrawAction(random, static_cast<int>(layout.peers.size()));
+    if (gentle) {
+      action = DrawGentle(random, layout);
+    } else if (copies) {
+      action = DrawAroundCopies(random, layout);
+    } else {
+      action = layout.shard_size != 0 ? DrawForShards(random, layout)
+                                      : DrawAction(random, static_cast<int>(layout.peers.size()));
+    }
   }
   ++counts->sequences;
   counts->actions += actions.size();

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "identity_sim/jobs.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
 #include "identity_sim/shards.h"
@@ -25,7 +26,9 @@ bool Lists(const raft::Membership& group, int machine) {
   });
 }
 
-std::string NameOfFile(const Log& file) { return "file " + std::to_string(file.tip); }
+std::string NameOfFile(const Log& file) {
+  return std::to_string(file.tip) + "-" + std::to_string(std::hash<Writes>()(file.writes));
+}
 
 }  // namespace
 
@@ -60,6 +63,7 @@ NodeView Servers::View(int machine) const {
       .staged = d.staged ? NameOfFile(*d.staged) : "",
   };
   view.forked = d.forked;
+  view.lost_unsynced = view.maybe_short && d.lost_unsynced;
   if (d.record) view.record = *d.record;
   if (Planted(Mutant::kListIgnored) && !view.peers.bootstrap) view.peers.may_add = true;
   for (int other = 0; view.orphaned() && other < state_.size(); ++other) {
@@ -77,6 +81,13 @@ NodeView Servers::View(int machine) const {
 }
 
 Condition Servers::Describe(int machine) {
+  const Condition condition = DescribeDisk(machine);
+  if (condition.state == identity::State::kServing || !state_.machines[machine].names_job())
+    return condition;
+  return {condition.state, "a recovery is under way"};
+}
+
+Condition Servers::DescribeDisk(int machine) {
   if (drive(machine).kind == Disk::kUninitialized) return Enter(machine, /*act=*/false);
   const bool led = state_.machines[machine].leader != kNobody;
   if (led) return drive(machine).log.shard ? state_.machines[machine].checked : Condition();
@@ -91,13 +102,17 @@ Result<std::string> Servers::Handle(int machine, const Request& request) {
   if (const auto* const adopt = std::get_if<Adopt>(&request)) {
     KIWI_RETURN_IF_ERROR(Take(machine, adopt->token));
   } else if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
+    if (fence->IsStaleFor(View(machine)))
+      return Status(StatusCode::kInvalidArgument, "the node belongs to a later generation");
     Fence(machine, fence->successor);
   } else if (std::holds_alternative<StageOwn>(request)) {
     if (d.log.index == 0) return Status(StatusCode::kInvalidArgument, "no data");
     d.staged = d.log;
     return NameOfFile(d.log);
-  } else if (const auto* const write = std::get_if<WriteStaged>(&request)) {
-    d.staged = state_.backups[write->offset];  // The offset selects a backup; no bytes are sent.
+  } else if (const auto* const store = std::get_if<StoreJob>(&request)) {
+    KIWI_RETURN_IF_ERROR(Jobs(state_).Accept(machine, Decode<Job>(store->job).value()));
+  } else if (std::holds_alternative<WriteStaged>(request)) {
+    d.staged = state_.upload;
     return NameOfFile(*d.staged);
   } else {
     return Encode(View(machine));
@@ -107,6 +122,7 @@ Result<std::string> Servers::Handle(int machine, const Request& request) {
 
 void Servers::Wipe(int machine) {
   Drive& d = drive(machine);
+  ++state_.machines[machine].disks;
   uint64_t id = NewId(*this);
   if (Planted(Mutant::kWipeKeepsDiskId)) id = machine + 1;
   d = {.id = id, .node = static_cast<raft::NodeId>(machine + 1)};
@@ -169,11 +185,17 @@ void Servers::CatchUp(int leader, int machine) {
   d.stored |= d.log.writes;
   const auto is_twin = [&d](const Machine& m) { return &m.drive != &d && m.drive.id == d.id; };
   if (d.copy && std::ranges::any_of(state_.machines, is_twin)) NoteCopy(state_, d);
-  d.maybe_short = d.copy = false;
+  d.maybe_short = d.lost_unsynced = false;
+  d.copy &= d.job != nullptr;  // The job on a copy may run a second time.
   d.record.reset();
 }
 
-void Servers::Commit(int leader, FunctionRef<void(Log&)> change) {
+void Servers::Commit(int leader, FunctionRef<void(Log&)> change, bool sync) {
+  for (Machine& m : state_.machines) {
+    if (m.leader != leader) continue;
+    if (sync) m.drive.synced.reset();
+    if (!sync && !m.drive.synced) m.drive.synced = m.drive.log;
+  }
   Log& log = drive(leader).log;
   state_.parents.push_back(log.tip);
   log.tip = state_.parents.size() - 1;
@@ -287,6 +309,7 @@ bool Servers::Lead(int leader) {
       changed = true;
       if (d.diverged) continue;
       state_.machines[m].leader = leader;
+      d.synced.reset();
       CatchUp(leader, m);
     } else if (state_.machines[m].leader == kNobody && Runs(m) && Reaches(leader, m) &&
                d.group().generation == group.generation && Lists(d.group(), leader) &&
@@ -327,7 +350,7 @@ void Servers::Write(int leader, int slot) {
   state_.writes.push_back({log.membership->cluster_id, log.membership->generation});
   state_.owed.set(write);
   state_.writes_in[slot].set(write);
-  Commit(leader, [write](Log& next) { next.writes.set(write); });
+  Commit(leader, [write](Log& next) { next.writes.set(write); }, /*sync=*/false);
 }
 
 void Servers::Serve() {
@@ -366,6 +389,8 @@ Status Servers::Take(int machine, const JoinToken& token) {
   next.checkpoint = next.log;
   next.stored = next.log.writes;
   next.copy = old.copy;
+  next.job = old.job;
+  ++state_.machines[machine].disks;
   NoteToken(state_, machine, token, next.log);
   old = std::move(next);
   state_.machines[machine].Restart();
@@ -471,11 +496,13 @@ bool Servers::Run(int rounds) {
       if (state_.machines[m].up && asks)
         changed |= Enter(m, /*act=*/true).state == identity::State::kServing;
     }
+    changed |= Jobs(state_).Work();
     const bool sharded = state_.layout->shard_size != 0;
     if (sharded) changed |= Shards(state_).Work();
     if (sharded && !changed) changed = Shards(state_).Gossip();
     if (!changed) {
       CheckRest();
+      CheckJobs(state_);
       if (sharded) Shards(state_).CheckRest();
       return true;
     }

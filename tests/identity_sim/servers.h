@@ -26,7 +26,7 @@ class Servers {
   bool Reaches(int from, int to) const;
   NodeView View(int machine) const;
   // Returns the condition that the node reports to clients. A member without a leader advises a
-  // recovery.
+  // recovery, unless it knows of one.
   Condition Describe(int machine);
   Result<std::string> Handle(int machine, const Request& request);
 
@@ -38,7 +38,8 @@ class Servers {
   // Lets clients write to every node that accepts.
   void Serve();
 
-  void Commit(int leader, FunctionRef<void(Log&)> change);
+  // Only the writes of clients are committed without `sync`.
+  void Commit(int leader, FunctionRef<void(Log&)> change, bool sync = true);
   // Commits `member` as a learner, in place of any member with its id.
   void CommitLearner(int leader, const raft::Member& member);
   void CommitRemoval(int leader, raft::NodeId id);
@@ -47,6 +48,7 @@ class Servers {
 
  private:
   Drive& drive(int machine) const { return state_.machines[machine].drive; }
+  Condition DescribeDisk(int machine);
   bool Runs(int machine) const;
   bool Connects(int leader, int machine) const;
   bool IsMajority(int leader, FunctionRef<bool(int)> counts) const;

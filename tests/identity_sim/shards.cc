@@ -173,6 +173,19 @@ shards::Standing Shards::Present(int leader) const {
   return standing;
 }
 
+std::vector<Surveyed> Shards::SurveyFrom(int machine, std::span<const Address> addresses) const {
+  std::vector<Surveyed> places;
+  for (const Address& address : addresses) {
+    const int m = MachineAt(address);
+    places.push_back({address});
+    if (!servers_.Reaches(machine, m)) continue;
+    places.back().view = servers_.View(m);
+    places.back().view->shard = Encode(shards::ShardView{.condition = state_.machines[m].checked,
+                                                         .run = static_cast<uint64_t>(m)});
+  }
+  return places;
+}
+
 // A node that serves does not go back to waiting, and only a restart or its leader ends a worse
 // state.
 void Shards::Settle(int machine, const Condition& verdict) {
@@ -225,6 +238,10 @@ void Shards::Waive(int leader) {
     if (machine.leader == leader && !Planted(Mutant::kWaiverOverrules)) Ask(leader, other.id);
   }
   if (machine.leader != leader || machine.checked.state != Verdict::kWaiting) return;
+  const shards::Standing subject = Present(leader);
+  if (!Planted(Mutant::kWaiverBesideOwner) &&
+      !WhyNoWaiver(subject, SurveyFrom(leader, PlacesOfOwners(subject))).empty())
+    return;
   NoteWaiver(state_, leader);
   Settle(leader, {});
 }
@@ -235,16 +252,12 @@ Condition Shards::Testify(int witness, int leader) {
   if (const Condition verdict = Judge(own, subject); verdict.state >= Verdict::kNeedsRecovery)
     Settle(witness, verdict);
   if (state_.machines[witness].checked.state >= Verdict::kNeedsRecovery) return Machine().checked;
-  std::vector<Surveyed> places;
-  for (const Address& address : PlacesOfCopies(subject, own.state.directory)) {
-    const int m = MachineAt(address);
-    if (m == leader || Planted(Mutant::kCopiesIgnored)) continue;
-    places.push_back({address});
-    if (!servers_.Reaches(witness, m)) continue;
-    places.back().view = servers_.View(m);
-    places.back().view->shard = Encode(shards::ShardView{.condition = state_.machines[m].checked,
-                                                         .run = static_cast<uint64_t>(m)});
-  }
+  std::vector<Surveyed> places = SurveyFrom(witness, PlacesOfCopies(subject, own.state.directory));
+  // A shard other than the witness is asked only for a waiver.
+  const bool blind = Planted(Mutant::kCopiesIgnored) ||
+                     (Planted(Mutant::kWaiverBesideOwner) && !subject.HasWitness(own.shard.id));
+  std::erase_if(places,
+                [&](const Surveyed& place) { return blind || MachineAt(place.address) == leader; });
   Condition verdict = std::ranges::max(JudgeCopies(subject, own.state.directory, places),
                                        Judge(subject, own), {}, &Condition::state);
   if (verdict.state != Verdict::kServing || !subject.HasWitness(own.shard.id)) return verdict;

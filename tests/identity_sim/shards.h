@@ -3,6 +3,7 @@
 #pragma once
 
 #include <span>
+#include <vector>
 
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/core/directory_change.h"
@@ -49,6 +50,7 @@ class Shards {
   Result<shards::ShardInfo> Bootstrap(int first, Nodes& nodes, std::span<const Surveyed> surveyed);
 
   shards::Standing Present(int leader) const;
+  std::vector<Surveyed> SurveyFrom(int machine, std::span<const Address> addresses) const;
   void Settle(int machine, const Condition& verdict);
   void Vouch(int leader);
   void CheckIn(int leader);

@@ -54,6 +54,13 @@ class Hasher {
     Add(d.node << 9 | d.forked << 8 | static_cast<uint64_t>(d.kind) << 5 | d.removed << 4 |
         d.maybe_short << 3 | d.diverged << 2 | d.copy << 1 | d.staged.has_value());
     Add(d.record.get());
+    Add((d.maybe_short && d.lost_unsynced) + 2 * (d.job != nullptr));
+    if (!d.job) return;
+    Add(d.job->record ? &*d.job->record : nullptr);
+    for (const JobPart& part : d.job->job.parts) {
+      AddGeneration(part.generation());
+      Add(static_cast<uint64_t>(part.request.source) << 8 | MachineAt(part.nodes.front()));
+    }
   }
   void Add(const shards::ShardState& state, uint64_t users) {
     Add(users);
@@ -93,6 +100,22 @@ int MachineAt(const Address& address) {
   return address.host.size() == 2 ? address.host[1] - 'a' : kNobody;
 }
 
+shards::SlotSet HeldBy(const Log& log) {
+  return log.shard ? log.shard->owned | log.shard->Arriving() : shards::SlotSet::All();
+}
+
+shards::ShardId State::ShardOf(int machine) const {
+  if (machine < layout->shard_size * layout->shards) return 1 + machine / layout->shard_size;
+  const Machine& m = machines[machine];
+  return m.added_as != shards::kNoShard ? m.added_as : m.drive.group().shard;
+}
+
+std::vector<int> State::Disks() const {
+  std::vector<int> disks(machines.size());
+  std::ranges::transform(machines, disks.begin(), &Machine::disks);
+  return disks;
+}
+
 bool State::Has(const Log& log, size_t entry) const {
   size_t at = log.tip;
   while (at > entry) at = parents[at];
@@ -121,7 +144,7 @@ uint64_t State::Fingerprint() const {
     hasher.Add((m.leader + 1) << 4 | m.up << 3 | m.cut << 2 | m.foreign << 1 |
                m.shelved.has_value());
     hasher.Add(m.drive);
-    hasher.Add(m.added_as);
+    hasher.Add(m.added_as << 1 | m.blocked());
     if (m.drive.log.shard) hasher.Add(static_cast<uint64_t>(m.checked.state));
     sets.push_back(&m.drive.stored);
     if (m.shelved) hasher.Add(*m.shelved);

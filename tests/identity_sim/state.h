@@ -15,7 +15,9 @@
 #include "base/random.h"
 #include "cluster/shards/core/migration.h"
 #include "cluster/shards/core/state.h"
+#include "raft/identity/job.h"
 #include "raft/identity/protocol.h"
+#include "raft/identity/recovery.h"
 #include "raft/identity/view.h"
 
 namespace kiwi::identity::sim {
@@ -27,6 +29,16 @@ inline constexpr shards::ShardId kShards = 3;
 // An interrupted shard add uses up an id, so ids exceed the number of shards.
 inline constexpr shards::ShardId kShardIdMax = 5;
 inline constexpr int kSlots = 4;
+
+// A failure at one request. Its sender is kiwi-ctl, or a server that works on a recovery.
+enum class Slip : uint8_t {
+  kNone,
+  kStop,  // The sender is killed before it sends the request.
+  kLate,  // The sender is killed, and the request arrives with Verb::kArrive.
+  kLose,  // The reply is lost.
+  kHeal,  // The cut ends, and the servers run, before the request.
+};
+inline constexpr int kSlips = 5;
 
 // Returns the range of real slots that a simulated slot represents.
 shards::SlotSet RangeOf(int slot);
@@ -60,6 +72,51 @@ struct Log {
   uint64_t users = 0;                               // version of the users
 };
 
+// Returns the slots whose keys are all in the log.
+shards::SlotSet HeldBy(const Log& log);
+
+// The flags of kiwi-ctl recover.
+struct Command {
+  int machine = 0;
+  Source source = Source::kSurvivors;
+  raft::NodeId donor = raft::kNoNode;
+  bool all_shards = false;     // Otherwise it covers only the shard of `machine`.
+  bool may_name_lost = false;  // The operator names other shards as lost if nothing else helps.
+
+  bool plain() const { return source == Source::kSurvivors && donor == raft::kNoNode; }
+};
+
+// The facts about a shard's slots on which its staged file, and its losses, depend.
+struct SlotFacts {
+  shards::SlotSet owned;     // In the new generation.
+  shards::SlotSet held;      // By the surviving node with the newest data.
+  shards::SlotSet arriving;  // The subset of `held` that is still migrating in.
+
+  bool operator==(const SlotFacts&) const = default;
+};
+
+// A recovery job, with all that its planner knew. Job::context is its index in State::jobs.
+struct JobContext {
+  Job job;
+  Command command;
+  std::vector<shards::ShardId> lost;       // The shards that need not have a leader.
+  std::vector<shards::ShardState> stored;  // From the backups.
+  std::vector<RecoveryPlan> plans;         // For each part, like `slots`.
+  std::vector<SlotFacts> slots;
+  shards::SlotSet planned;  // The slots that the operator has agreed to replace.
+
+  // Only the checks use these.
+  std::vector<int> disks;   // Machine::disks at the time of the plan.
+  shards::SlotSet saved;    // The planned slots that a backup has.
+  shards::SlotSet certain;  // The subset of `saved` that must end up with just `restored`.
+  Writes restored;
+};
+
+struct StoredJob {
+  Job job;
+  std::optional<JoinToken> record;  // Only on a runner.
+};
+
 // A data directory.
 struct Drive {
   uint64_t id = 0;
@@ -67,13 +124,16 @@ struct Drive {
   Disk kind = Disk::kUninitialized;
   Log log;
   Log checkpoint;
+  std::optional<Log> synced;  // The synced part of the log, if that is not all of it.
   uint64_t fenced_by = 0;
   bool forked = false;
   bool removed = false;
   bool maybe_short = false;
+  bool lost_unsynced = false;  // Only a power cut has made the log `maybe_short`.
   bool diverged = false;
   std::shared_ptr<const JoinToken> record;
   std::optional<Log> staged;
+  std::shared_ptr<const StoredJob> job;
 
   // Only the checks use these.
   Writes stored;  // All writes that it has acknowledged, even if damage has lost them since.
@@ -100,8 +160,17 @@ struct Machine {
   int leader = kNobody;
   Condition checked{identity::State::kWaiting, "", Advice::kRecover};  // The witness's verdict.
   Exporter exporter;
+  // The outcome of the last step of its job: kOk, kBusy, kFailedPrecondition if the job needs
+  // kiwi-ctl, or kNotFound if the runner no longer has it.
+  StatusCode activity = StatusCode::kBusy;
+  bool in_step = false;  // It is in the middle of such a step.
+  int disks = 0;         // Counts how often its disk was exchanged or damaged, or took a token.
 
+  bool names_job() const { return drive.job && activity != StatusCode::kNotFound; }
+  bool blocked() const { return drive.job && activity == StatusCode::kFailedPrecondition; }
   void Restart() {
+    activity = StatusCode::kBusy;
+    if (!drive.job) drive.staged.reset();
     leader = kNobody;
     checked = Machine().checked;
   }
@@ -129,6 +198,9 @@ struct Generation {
   // `lossless_up_to`.
   Writes promised;
   uint64_t lossless_up_to = 0;
+  const JobContext* job = nullptr;  // In State::jobs, once a runner has made the record.
+  uint64_t synced_kept_up_to = 0;   // The generation that an automatic recovery ends.
+  bool informed = false;            // A node that takes part has the shard's newest entry.
 };
 
 // A request that is still on its way, although its sender has given up.
@@ -147,10 +219,19 @@ struct State {
 
   std::array<std::optional<Log>, kShardIdMax + 1> backups;  // By shard.
   std::shared_ptr<const JoinToken> job_record;
+  // When each backup was taken, or 0 if it came from a node that should not serve.
+  std::array<uint32_t, kShardIdMax + 1> backup_times{};
+  Log upload;  // The file that WriteStaged sends.
+  std::vector<std::shared_ptr<const JobContext>> jobs;
   std::shared_ptr<const LateRequest> late;
+  Slip slip = Slip::kNone;  // Of the current action.
+  int requests_until_slip = 0;
 
   std::vector<Write> writes;
-  Writes owed;  // Acknowledged writes that must not be lost.
+  Writes owed;          // Acknowledged writes that must not be lost.
+  Writes conceded;      // Owed writes that an overtaken recovery has given up.
+  Writes unsynced;      // Writes that a power cut has taken from a disk which had not synced them.
+  bool harmed = false;  // Something has happened that may need an operator.
   std::vector<Generation> generations;
   std::array<Writes, kSlots> writes_in;
   std::array<Service, kSlots> served;
@@ -164,6 +245,11 @@ struct State {
   std::string violation;                // The first violation found.
 
   int size() const { return static_cast<int>(machines.size()); }
+  // Returns the shard for which the machine was set up, or whose disk a spare has.
+  shards::ShardId ShardOf(int machine) const;
+  const JobContext& ContextOf(const Job& job) const { return *jobs[std::stoul(job.context)]; }
+  // Returns Machine::disks of all machines.
+  std::vector<int> Disks() const;
   // Returns true if `later` has all committed entries of `log`.
   bool IsPrefix(const Log& log, const Log& later) const { return Has(later, log.tip); }
   bool Has(const Log& log, size_t entry) const;

@@ -1,0 +1,50 @@
+#include "identity_sim/link.h"
+
+#include <memory>
+#include <variant>
+
+#include "identity_sim/action.h"
+#include "identity_sim/servers.h"
+
+namespace kiwi::identity::sim {
+
+bool Link::Reaches(int machine) const {
+  return state_.machines[machine].up && state_.machines[machine].cut == cut_;
+}
+
+void Link::Stop() {
+  stopped_ = true;
+  if (sender_ == kNobody) return;
+  state_.machines[sender_].up = false;
+  state_.machines[sender_].Restart();
+  Servers(state_).Disconnect();
+}
+
+Result<std::string> Link::Send(int machine, const Request& request) {
+  static const Status kSilent(StatusCode::kNetwork, "no reply");
+  if (stopped_) return kSilent;
+  Servers servers(state_);
+  const bool counts = !std::holds_alternative<Hello>(request);
+  const Slip slip = counts && state_.requests_until_slip-- == 0 ? state_.slip : Slip::kNone;
+  if (slip == Slip::kHeal) {
+    for (Machine& m : state_.machines) m.cut = cut_ = false;
+    servers.Run(kUntilRest);
+  }
+  if (slip == Slip::kLate) state_.late = std::make_shared<LateRequest>(machine, request);
+  if (slip == Slip::kStop || slip == Slip::kLate) Stop();
+  if (stopped_ || !Reaches(machine)) return kSilent;
+  if (counts) servers.Serve();
+  Result<std::string> reply = servers.Handle(machine, request);
+  if (slip == Slip::kLose) return kSilent;
+  return reply;
+}
+
+std::vector<Result<std::string>> Link::CallEach(std::span<const Address> addresses,
+                                                const Request& request) {
+  std::vector<Result<std::string>> replies;
+  replies.reserve(addresses.size());
+  for (const Address& address : addresses) replies.push_back(Send(MachineAt(address), request));
+  return replies;
+}
+
+}  // namespace kiwi::identity::sim
