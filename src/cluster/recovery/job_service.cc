@@ -262,8 +262,7 @@ void JobService::RecoverAfterPowerCut() {
   if (!leaderless) return;
   const identity::NodeView self = identity_.View();
   if (!identity::PlansAutomatically(self) || self.fenced()) return;
-  const Result<identity::Job> job = PlanAutomaticJob(
-      identity_.nodes(), self, static_cast<uint32_t>(local_.clock->WallMs() / 1000), kJobEntropy);
+  const Result<identity::Job> job = PlanAutomaticJob(identity_.nodes(), self, kJobEntropy);
   // If this fails, the next round plans again.
   if (job.ok() && held() == nullptr)
     (void)identity_.nodes().Call(job->parts.front().nodes.front(),

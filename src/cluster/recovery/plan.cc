@@ -117,7 +117,7 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
 }
 
 Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::NodeView& self,
-                                       uint32_t time_s, identity::Entropy entropy) {
+                                       identity::Entropy entropy) {
   const Status needs_operator(StatusCode::kBusy, "more than unsynced writes may be lost");
   const shards::ShardId own = self.membership.shard;
   JobContext context = {.contacts = {identity::AddressOf(self.self)}};
@@ -135,7 +135,9 @@ Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::N
   identity::Job job = {.title = "the automatic recovery after a power cut", .automatic = true};
   for (const shards::ShardId id : context.lost) {
     const Group& group = cluster.groups.at(id);
-    const identity::RecoveryRequest request = {.group = group.known, .time_s = time_s};
+    // Without a time, the new generation only just outranks the old one. So it cannot fence a
+    // generation that an operator has started elsewhere while these machines were down.
+    const identity::RecoveryRequest request = {.group = group.known, .time_s = 0};
     KIWI_ASSIGN_OR_RETURN(const identity::RecoveryPlan plan,
                           identity::PlanRecovery(request, group.nodes, entropy));
     KIWI_ASSIGN_OR_RETURN(const ShardStart start,

@@ -75,6 +75,6 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
 // there is none. If that is shard 1, the job includes all other shards that need it, because they
 // cannot be recovered without each other.
 Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::NodeView& self,
-                                       uint32_t time_s, identity::Entropy entropy);
+                                       identity::Entropy entropy);
 
 }  // namespace kiwi::recovery
