@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/cluster_archive.h"
 #include "base/log.h"
 #include "datadir/identity.h"
 #include "request/engine.h"
@@ -17,8 +18,15 @@ constexpr size_t kPieceBytes = size_t{1} << 20;
 
 Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, const std::string& path, Clock* clock) {
-  KIWI_ASSIGN_OR_RETURN(Image image,
-                        Image::Load(source, options.keys, options.node.feature_level, clock));
+  const MergeRequest request = {
+      .paths = {source.path}, .until = source.until, .keep_ttl = source.keep_ttl};
+  KIWI_ASSIGN_OR_RETURN(MergedImage merged,
+                        LoadMerged(request, options.keys, options.node.feature_level, clock));
+  for (const std::string& archive : merged.ended_early)
+    KIWI_LOG(kWarn, "the archive of a shard ends before the target path={}", archive);
+  if (merged.slots != shards::SlotSet::All())
+    KIWI_LOG(kWarn, "the source holds only some slots slots=\"{}\"", merged.slots.ToString());
+  Image& image = merged.image;
   image.MakeClone();
   if (users != nullptr) {
     const std::vector<std::string> args = acl::MakeUsersCommand(acl::kFileUsersCommand, *users);

@@ -11,8 +11,10 @@
 #include "backup/location.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "commands/keys/dump.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
+#include "keyspace/rdb/values/encoder.h"
 #include "keyspace/records.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
@@ -203,6 +205,18 @@ Status ChooseBackup(const Reader& archive, const Target& target,
   return {StatusCode::kNotFound, why};
 }
 
+Status CopyKey(const keyspace::Object& object, const keyspace::Db& source, keyspace::Db target) {
+  rdb::DecodedValue value;
+  if (!rdb::DecodeValue(rdb::EncodeValue(object, source.access()), &value))
+    return {StatusCode::kCorruption, "a key cannot be copied"};
+  const int64_t at_ms =
+      object.has_expiry()
+          ? target.access().FromUnixMs(source.access().ToUnixMs(object.expire_at_ms()))
+          : keyspace::kNoExpiry;
+  commands::RestoreValue(target, object.key(), value, at_ms, {});
+  return {};
+}
+
 }  // namespace
 
 Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
@@ -241,7 +255,7 @@ Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t fea
 
 Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level) {
   KIWI_ASSIGN_OR_RETURN(const Kind first_shard, KindOf(source.path + "/shard-1"));
-  if (first_shard != Kind::kNothing) {
+  if (first_shard == Kind::kFile) {
     return {StatusCode::kInvalidArgument,
             source.path + " is a backup of several shards: name one of its files, or restore all " +
                 "with kiwi-ctl recover"};
@@ -287,6 +301,25 @@ void Image::DropSlots(FunctionRef<bool(uint16_t slot)> drops) {
       for (const std::string& key : keys) db.Delete(key);
     }
   }
+}
+
+Status Image::Merge(const Image& other, const shards::SlotSet& slots, const KeyFilter& wanted) {
+  name_ += " + " + other.name_;
+  Status status;
+  for (int index = 0; index < other.keyspace_->databases(); ++index) {
+    const keyspace::Db source = other.db(index);
+    const auto copy = [&](const keyspace::Object& object) {
+      if (wanted && !wanted(object.key())) return true;
+      status = index < keyspace_->databases()
+                   ? CopyKey(object, source, db(index))
+                   : Status(StatusCode::kInvalidArgument, "it has more databases than the others");
+      return status.ok();
+    };
+    slots.ForEach([&](uint16_t slot) {
+      if (status.ok()) source.ForEachInSlot(slot, copy);
+    });
+  }
+  return status;
 }
 
 void Image::ForgetShard() {

@@ -3,14 +3,17 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
+#include <string_view>
 
 #include "backup/frame.h"
 #include "backup/target.h"
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/status.h"
+#include "cluster/shards/core/slots.h"
 #include "datadir/state_store.h"
 #include "keyspace/keyspace.h"
 
@@ -21,6 +24,8 @@ struct RestoreSource {
   Target until = {};      // Only for an archive.
   bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
 };
+
+using KeyFilter = std::function<bool(std::string_view key)>;
 
 // Holds restored data in memory. Only one thread may use it, so callers need not lock the keyspace.
 class Image {
@@ -43,6 +48,9 @@ class Image {
 
   // Deletes all keys of the slots for which `drops` returns true.
   void DropSlots(FunctionRef<bool(uint16_t slot)> drops);
+  // Copies the keys in `slots` from `other`, in all databases. If `wanted` is set, copies only the
+  // keys for which it returns true.
+  Status Merge(const Image& other, const shards::SlotSet& slots, const KeyFilter& wanted = nullptr);
   // Removes the "shard:" records, which hold the sharding metadata. Deletes no keys.
   void ForgetShard();
   // Converts a shard's data into that of an unsharded cluster, keeping only the keys that the shard

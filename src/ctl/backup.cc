@@ -562,4 +562,21 @@ Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
   return {};
 }
 
+Result<std::vector<std::string>> ExpandBackupFolders(const std::vector<std::string>& paths,
+                                                     const BackupKeys& keys) {
+  std::vector<std::string> files;
+  for (const std::string& path : paths) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, backup::ListFolder(path));
+    if (!IsBackupFolder(path)) {
+      files.push_back(path);
+      continue;
+    }
+    KIWI_RETURN_IF_ERROR(CheckBackupFolder(path, keys));
+    for (const std::string& name : names) {
+      if (name.starts_with(kShardFilePrefix)) files.push_back(path + "/" + name);
+    }
+  }
+  return files;
+}
+
 }  // namespace kiwi::ctl

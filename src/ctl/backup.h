@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/status.h"
@@ -42,5 +43,8 @@ bool IsBackupFolder(const std::string& path);
 // Verifies the backup folder of a sharded cluster, and prints a line for each shard. Fails unless
 // all files load, match the manifest, and together cover all slots.
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys);
+// Returns `paths`, with each backup folder verified and replaced by the files of its shards.
+Result<std::vector<std::string>> ExpandBackupFolders(const std::vector<std::string>& paths,
+                                                     const BackupKeys& keys);
 
 }  // namespace kiwi::ctl

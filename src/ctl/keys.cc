@@ -11,6 +11,7 @@
 #include <utility>
 
 #include "backup/archive_reader.h"
+#include "backup/cluster_archive.h"
 #include "ctl/backup.h"
 #include "ctl/member.h"
 #include "ctl/offline/stored_data.h"
@@ -147,19 +148,25 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
       "no node of this cluster uses a key from this file: use --node to name one that does");
 }
 
-// Returns an error unless `source.path` can be opened with `source.keys`.
-Status CheckKeysOpen(const OfflineSource& source) {
-  if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
-  if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
-  if (!backup::IsArchive(source.path)) return StoppedNode::Open(source).status();
-  KIWI_ASSIGN_OR_RETURN(const auto generations, backup::ListEarlierArchives(source.path));
+Status CheckKeysOpenArchive(const std::string& path, const backup::Keys& keys) {
+  KIWI_ASSIGN_OR_RETURN(const auto generations, backup::ListEarlierArchives(path));
   for (const std::string& earlier : generations)
-    KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = earlier, .log_dir = {}, .keys = source.keys}));
-  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
-                        backup::Reader::Open(source.path, source.keys));
+    KIWI_RETURN_IF_ERROR(CheckKeysOpenArchive(earlier, keys));
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader, backup::Reader::Open(path, keys));
   for (const backup::Backup& backup : reader.manifest().backups)
     KIWI_RETURN_IF_ERROR(reader.ReadHost(backup).status());
   return reader.ForEachEntry(0, raft::kNoLimit, [](const raft::Entry&) { return Status(); });
+}
+
+// Returns an error unless `source.path` can be opened with `source.keys`.
+Status CheckKeysOpen(const OfflineSource& source) {
+  KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(source.path));
+  for (const std::string& archive : archives)
+    KIWI_RETURN_IF_ERROR(CheckKeysOpenArchive(archive, source.keys));
+  if (!archives.empty()) return {};
+  if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
+  if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
+  return StoppedNode::Open(source).status();
 }
 
 Status CheckNoPathNeeds(const KeyIds& retired, const KeyFile& file,

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "backup/archive_reader.h"
+#include "backup/cluster_archive.h"
 #include "backup/location.h"
 #include "backup/target.h"
 #include "base/function_ref.h"
@@ -23,6 +24,7 @@
 #include "base/split_args.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "cluster/shards/core/generation.h"
 #include "commands/acl/users.h"
 #include "commands/core/feature_level.h"
 #include "commands/core/redact.h"
@@ -140,11 +142,12 @@ Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedC
 }
 
 // Formats a logged command as one line, without passwords or password hashes. Unless `whole` is
-// true, long arguments and long argument lists are truncated.
-std::string DescribeCommand(const LoggedCommand& command, bool whole = false) {
+// true, long arguments and long argument lists are truncated. Names `shard` unless it is 0.
+std::string DescribeCommand(const LoggedCommand& command, bool whole = false, uint32_t shard = 0) {
   std::string line =
-      fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
-                  command.position.record, command.term, backup::FormatUtc(command.unix_ms),
+      fmt::format("{}:{}{} term={} time={} user={} db={}{}", command.position.index,
+                  command.position.record, shard == 0 ? "" : fmt::format(" shard={}", shard),
+                  command.term, backup::FormatUtc(command.unix_ms),
                   command.user.empty() ? "(server)" : QuoteArg(command.user), command.db,
                   command.in_transaction ? " (exec)" : "");
   const std::vector<std::string_view> args = WithoutSecrets(command.args);
@@ -158,15 +161,17 @@ std::string DescribeCommand(const LoggedCommand& command, bool whole = false) {
   return line;
 }
 
-Json JsonOfCommand(const LoggedCommand& command) {
-  return {{"index", command.position.index},
-          {"record", command.position.record},
-          {"term", command.term},
-          {"time", backup::FormatUtc(command.unix_ms)},
-          {"user", command.user},
-          {"db", command.db},
-          {"in_transaction", command.in_transaction},
-          {"args", WithoutSecrets(command.args)}};
+Json JsonOfCommand(const LoggedCommand& command, uint32_t shard) {
+  Json json = {{"index", command.position.index},
+               {"record", command.position.record},
+               {"term", command.term},
+               {"time", backup::FormatUtc(command.unix_ms)},
+               {"user", command.user},
+               {"db", command.db},
+               {"in_transaction", command.in_transaction},
+               {"args", WithoutSecrets(command.args)}};
+  if (shard != 0) json["shard"] = shard;
+  return json;
 }
 
 // Returns true if the command, or the command that it wraps, has this name, ignoring case. All
@@ -196,11 +201,11 @@ class Faults {
   std::string lines_;
 };
 
-// Inspects a checkpoint, prints its summary, and adds any damage to `faults`. Returns the metadata
-// of its last entry, or nullopt if it cannot be read.
-std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
-                                                  const std::string& path, Faults* faults,
-                                                  storage::FileOwner owner = {}) {
+// Inspects a checkpoint, prints its summary, and adds any damage to `faults`. Returns nullopt if
+// it cannot be read.
+std::optional<CheckpointReport> CheckCheckpoint(const OfflineSource& source,
+                                                const std::string& path, Faults* faults,
+                                                storage::FileOwner owner = {}) {
   const Result<CheckpointReport> report = InspectCheckpoint(path, source.keys, owner);
   faults->Add(report.ok() ? report->Loads().WithContext(path) : report.status());
   if (!report.ok()) return std::nullopt;
@@ -217,7 +222,7 @@ std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
                                {"salvaged", report->salvage_record}}));
   if (report->shard.sharded())
     PrintLine(fmt::format("this checkpoint holds only shard {}", report->shard.id));
-  return report->meta;
+  return *report;
 }
 
 Status CheckEntries(const raft::LogReader& log) {
@@ -272,11 +277,13 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
   faults->Add(CheckEntries(**log));
   const auto checkpoint = CheckCheckpoint(source, node->checkpoint_path(), faults, node->owner());
   if (!checkpoint) return {};
-  KIWI_RETURN_IF_ERROR(CheckLogContinues(**log, checkpoint->index));
-  return PrintNewest(**log, *checkpoint);
+  KIWI_RETURN_IF_ERROR(CheckLogContinues(**log, checkpoint->meta.index));
+  return PrintNewest(**log, checkpoint->meta);
 }
 
-Status CheckArchive(const OfflineSource& source, Faults* faults) {
+// Appends the shard state in each backup to *states.
+Status CheckArchive(const OfflineSource& source, std::vector<shards::ShardState>* states,
+                    Faults* faults) {
   KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
                         backup::Reader::Open(source.path, source.keys));
   const backup::Manifest& manifest = reader.manifest();
@@ -298,7 +305,9 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
     const Status listed = reader.ReadHost(backup).status();
     if (listed.code() == StatusCode::kNetwork) return listed;
     faults->Add(listed);
-    if (listed.ok()) CheckCheckpoint(source, reader.PathOf(backup), faults);
+    if (!listed.ok()) continue;
+    if (auto report = CheckCheckpoint(source, reader.PathOf(backup), faults))
+      states->push_back(std::move(report->shard));
   }
   for (const backup::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
   for (const backup::LogFile& log : manifest.logs) {
@@ -309,6 +318,36 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
     faults->Add(read);
   }
   return {};
+}
+
+// Adds a fault for each shard that is missing from a cluster's archive, although the newest backups
+// of the other shards say that it owns slots.
+void CheckNoShardIsMissing(const OfflineSource& source, const std::vector<std::string>& archives,
+                           const std::vector<shards::ShardState>& states, Faults* faults) {
+  std::set<shards::ShardId> archived;
+  for (const std::string& archive : archives) {
+    const Result<backup::Manifest> manifest = backup::ReadManifest(archive);
+    if (!manifest.ok()) return;  // CheckArchive has reported the damage.
+    archived.insert(manifest->shard);
+  }
+  const shards::Directory directory = shards::NewestDirectory(states);
+  for (const shards::ShardInfo& shard : directory.shards) {
+    if (archived.contains(shard.id) || directory.slots.SlotsOf(shard.id).empty()) continue;
+    faults->Add({StatusCode::kNotFound, fmt::format("{} lacks shard {}", source.path, shard.id)});
+  }
+}
+
+void CheckArchives(const OfflineSource& source, const std::vector<std::string>& archives,
+                   Faults* faults) {
+  std::vector<shards::ShardState> states;
+  for (const std::string& archive : archives) {
+    Faults own;
+    own.Add(CheckArchive({.path = archive, .log_dir = {}, .keys = source.keys}, &states, &own));
+    faults->Add(archives.size() == 1 ? own.ToStatus() : own.ToStatus().WithContext(archive));
+  }
+  // A lone archive in the folder itself is meant to hold one shard.
+  if (archives.size() > 1 || archives.front().size() > source.path.size())
+    CheckNoShardIsMissing(source, archives, states, faults);
 }
 
 // Finds the logged commands that contain a word, such as FLUSHALL, ignoring case. The log holds
@@ -407,13 +446,16 @@ class LogPrinter {
     return search_->AddPrograms(*checkpoint.file).WithContext(path);
   }
 
+  // Makes the following lines name this shard.
+  void SetShard(uint32_t shard) { shard_ = shard; }
+
   Status Print(const raft::Entry& entry) {
     return ForEachCommand(entry, [this](const LoggedCommand& command) {
       if (!Passes(command)) return Status();
       // Use puts for text output, to avoid a flush after each of possibly millions of lines.
-      const bool written = JsonEnabled()
-                               ? PrintEvent("", JsonOfCommand(command))
-                               : std::puts(DescribeCommand(command, filter_.whole).c_str()) >= 0;
+      const bool written =
+          JsonEnabled() ? PrintEvent("", JsonOfCommand(command, shard_))
+                        : std::puts(DescribeCommand(command, filter_.whole, shard_).c_str()) >= 0;
       if (written) return Status();
       return Status(StatusCode::kIo, "cannot write to standard output");
     });
@@ -432,6 +474,7 @@ class LogPrinter {
   int64_t from_unix_ms_ = INT64_MIN;
   int64_t to_unix_ms_ = INT64_MAX;
   std::optional<TextSearch> search_;
+  uint32_t shard_ = 0;
 };
 
 Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrinter& printer) {
@@ -454,12 +497,33 @@ Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrin
   return faults.ToStatus();
 }
 
+// Lists one shard after the other.
+Status ListArchives(const std::vector<std::string>& archives, const backup::Keys& keys,
+                    const LogFilter& filter, LogPrinter& printer) {
+  if (archives.size() == 1)
+    return ListArchive({.path = archives.front(), .log_dir = {}, .keys = keys}, filter, printer);
+  if (filter.from != LogFilter().from || filter.to != LogFilter().to) {
+    return {StatusCode::kInvalidArgument,
+            "each shard has its own log positions: give --from-time and --to-time, or name one "
+            "shard's archive, such as ARCHIVE/shard-1"};
+  }
+  Faults faults;
+  for (const std::string& archive : archives) {
+    const Result<backup::Manifest> manifest = backup::ReadManifest(archive);
+    if (manifest.ok()) printer.SetShard(manifest->shard);
+    faults.Add(ListArchive({.path = archive, .log_dir = {}, .keys = keys}, filter, printer)
+                   .WithContext(archive));
+  }
+  return faults.ToStatus();
+}
+
 }  // namespace
 
 Status CheckData(const OfflineSource& source) {
   Faults faults;
-  if (backup::IsArchive(source.path)) {
-    faults.Add(CheckArchive(source, &faults));
+  KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(source.path));
+  if (!archives.empty()) {
+    CheckArchives(source, archives, &faults);
   } else if (source.IsDirectory()) {
     faults.Add(CheckDirectory(source, &faults));
   } else {
@@ -472,7 +536,8 @@ Status CheckData(const OfflineSource& source) {
 
 Status ListLog(const OfflineSource& source, const LogFilter& filter) {
   KIWI_ASSIGN_OR_RETURN(LogPrinter printer, LogPrinter::Create(filter));
-  if (backup::IsArchive(source.path)) return ListArchive(source, filter, printer);
+  KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(source.path));
+  if (!archives.empty()) return ListArchives(archives, source.keys, filter, printer);
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
   KIWI_ASSIGN_OR_RETURN(const raft::LogReader* const log, node->OpenLog());
   if (printer.searches())

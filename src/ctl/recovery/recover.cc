@@ -23,6 +23,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/cluster_archive.h"
 #include "backup/location.h"
 #include "backup/restore.h"
 #include "base/hash.h"
@@ -33,7 +34,6 @@
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
 #include "commands/core/feature_level.h"
-#include "commands/keys/dump.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "ctl/backup.h"
 #include "ctl/offline/stored_data.h"
@@ -42,7 +42,6 @@
 #include "ctl/recovery/addresses.h"
 #include "ctl/recovery/watch.h"
 #include "ctl/status.h"
-#include "keyspace/rdb/values/encoder.h"
 #include "raft/core/confchange.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/job.h"
@@ -80,6 +79,7 @@ class Sources {
   const std::vector<SourceFile>& files() const { return files_; }
   // Returns the size in memory of the largest data that Stage has built.
   uint64_t staged_bytes() const { return staged_bytes_; }
+  bool whole() const { return whole_; }
 
   // Chooses the source of each slot in `owned`. `held` are the slots of the surviving node.
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
@@ -106,7 +106,8 @@ class Sources {
   // Each shard's archive, replayed to its end. Filled on demand.
   std::map<shards::ShardId, SourceFile> ends_;
   uint64_t staged_bytes_ = 0;
-  int saved_ = 0;  // A counter for naming the files in scratch_.
+  bool whole_ = false;  // A backup or an archive of several shards is among the sources.
+  int saved_ = 0;       // A counter for naming the files in scratch_.
 };
 
 using backup::Image;
@@ -144,66 +145,33 @@ Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const st
   }
 }
 
-Status CopySlots(const keyspace::Db& source, const SlotSet& slots, keyspace::Db target) {
-  bool decodes = true;
-  slots.ForEach([&](uint16_t slot) {
-    source.ForEachInSlot(slot, [&](const keyspace::Object& object) {
-      rdb::DecodedValue value;
-      decodes = decodes && rdb::DecodeValue(rdb::EncodeValue(object, source.access()), &value);
-      const int64_t at_ms =
-          object.has_expiry()
-              ? target.access().FromUnixMs(source.access().ToUnixMs(object.expire_at_ms()))
-              : keyspace::kNoExpiry;
-      if (decodes) commands::RestoreValue(target, object.key(), value, at_ms, {});
-      return decodes;
-    });
-  });
-  return decodes ? Status() : Status(StatusCode::kCorruption, "a key cannot be copied");
-}
-
 Result<Sources> Sources::Read(const RecoverOptions& options) {
   KIWI_ASSIGN_OR_RETURN(const backup::Target until,
                         backup::ParseTarget(options.until_index, options.until_time));
-  if (until.position && options.from.size() > 1)
-    return Status(StatusCode::kInvalidArgument,
-                  "give --until-time, or restore one archive at a time");
-  std::vector<std::string> origins;
-  for (const std::string& from : options.from) {
-    KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
-    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, backup::ListFolder(from));
-    if (!IsBackupFolder(from)) {
-      origins.push_back(from);
-      continue;
-    }
-    KIWI_RETURN_IF_ERROR(CheckBackupFolder(from, options.keys));
-    for (const std::string& name : names) {
-      if (name.starts_with("shard-")) origins.push_back(from + "/" + name);
-    }
-  }
+  if (!options.from.empty()) KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
+  KIWI_ASSIGN_OR_RETURN(const auto paths, ExpandBackupFolders(options.from, options.keys));
   Sources sources(&options);
-  if (options.empty || !origins.empty()) {
+  for (const std::string& from : options.from) {
+    KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(from));
+    sources.whole_ |= archives.size() > 1 || IsBackupFolder(from);
+  }
+  if (options.empty || !paths.empty()) {
     KIWI_ASSIGN_OR_RETURN(sources.scratch_, ScratchDir::Create());
   }
-  size_t early = 0;
-  for (const std::string& origin : origins) {
-    // The archive of an idle shard may end before the --until target, and is then replayed to its
-    // end. If all archives end early, the target is wrong.
-    Result<SourceFile> read = sources.ReadFile(origin, until);
-    const bool ends_early =
-        read.status().code() == StatusCode::kUnavailable && ++early < origins.size();
-    KIWI_ASSIGN_OR_RETURN(SourceFile file,
-                          ends_early ? sources.ReadFile(origin, {}) : std::move(read));
-    file.ends_early = ends_early;
+  const auto read = [&sources](const backup::Origin& origin) -> Result<shards::ShardState> {
+    KIWI_ASSIGN_OR_RETURN(SourceFile file, sources.ReadFile(origin.path, origin.until));
+    file.ends_early = origin.ends_early;
     for (const SourceFile& other : sources.files_) {
       if (other.meta.membership.cluster_id == file.meta.membership.cluster_id &&
           other.meta.membership.shard != file.meta.membership.shard) {
         continue;
       }
       return Status(StatusCode::kInvalidArgument,
-                    other.origin + " and " + origin + " are not two shards of one cluster");
+                    other.origin + " and " + origin.path + " are not two shards of one cluster");
     }
-    sources.files_.push_back(std::move(file));
-  }
+    return sources.files_.emplace_back(std::move(file)).state;
+  };
+  KIWI_RETURN_IF_ERROR(backup::ForEachOrigin(paths, until, read));
   return sources;
 }
 
@@ -233,15 +201,10 @@ Result<Image> Sources::Load(const std::string& path, bool keep_ttl) const {
 
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const SlotSet& held) {
-  // Take each slot from the file that owns it at the highest epoch. A file in which the slot was
-  // still migrating in ranks lowest. The "shard ids" in `copies` are 1-based indexes into files_.
+  // The "shard ids" in `copies` are 1-based indexes into files_.
   shards::SlotMap copies;
-  for (shards::ShardId at = 1; at <= files_.size(); ++at) {
-    const shards::ShardState& state = files_[at - 1].state;
-    copies.Assign(recovery::SlotsHeld(state), at, 1);
-    for (const shards::SlotMap::Run& run : state.directory.slots.runs())
-      copies.Assign(SlotSet(run.range) & state.owned, at, run.epoch + 2);
-  }
+  for (shards::ShardId at = 1; at <= files_.size(); ++at)
+    backup::RankCopy(files_[at - 1].state, at, &copies);
   SlotSources slots = {.emptied = owned};
   const auto take = [&slots](const SlotSet& offered) {
     SlotSet taken = slots.emptied & offered;
@@ -287,17 +250,8 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
   for (const Part& part : std::span(parts).subspan(1)) {
     if (part.slots.empty()) continue;
-    KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
-    for (int db = 0; db < other.keyspace().databases(); ++db) {
-      // Skip empty databases, except database 0, whose size() does not count the keys in slots that
-      // are migrating in.
-      if (db > 0 && other.db(db).size() == 0) continue;
-      if (db >= image.keyspace().databases())
-        return Status(StatusCode::kInvalidArgument,
-                      part.path + " has more databases than " + first.path);
-      KIWI_RETURN_IF_ERROR(
-          CopySlots(other.db(db), part.slots, image.db(db)).WithContext(part.path));
-    }
+    KIWI_ASSIGN_OR_RETURN(const Image other, Load(part.path, part.keep_ttl));
+    KIWI_RETURN_IF_ERROR(image.Merge(other, part.slots).WithContext(part.path));
   }
   return image;
 }
@@ -502,9 +456,9 @@ class Recovery {
  private:
   int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
   bool replaces_keys() const { return options_.empty || !options_.from.empty(); }
-  // Returns true if --from names a backup folder, which covers all slots, even those of shards that
-  // were added later.
-  bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
+  // Returns true if --from names a backup or an archive of several shards, which covers all slots,
+  // even those of shards that were added later.
+  bool restores_all() const { return sources_.whole(); }
   std::string Label(ShardId id) const { return cluster_.sharded() ? ShardName(id) : "the cluster"; }
 
   Status Survey() {
