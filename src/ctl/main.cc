@@ -39,6 +39,7 @@
 #include "ctl/recovery/addresses.h"
 #include "ctl/recovery/membership.h"
 #include "ctl/recovery/recover.h"
+#include "ctl/restore_keys.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
@@ -432,7 +433,8 @@ class CommandLine {
     AddInspection();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
     AddShards();
-    AddBackupAndRestore();
+    AddBackup();
+    AddRestore();
     AddArchive();
     AddCreateAndReplace();
     AddAddress();
@@ -909,7 +911,7 @@ class CommandLine {
         [this] { return ExitCode(RotateKey(connection_, &SystemClock())); });
   }
 
-  void AddBackupAndRestore() {
+  void AddBackup() {
     CLI::App* const backup = Add(&app_, "backup", "Save a backup of the cluster", [this] {
       return WithKeys([this] {
         backup_.keys = source_.keys;
@@ -924,19 +926,51 @@ class CommandLine {
     backup->add_flag("--stale", backup_.stale,
                      "Back up the node's data even if it may lack acknowledged writes");
     AddKeyOptions(backup);
+  }
 
+  int RunRestore() {
+    if (restore_.patterns.empty() && dir_.empty())
+      return Fail("give --match to restore keys, or a new directory to start a clone");
+    if (!dir_.empty()) {
+      Words args = local_.server_args;
+      if (!restore_.until_index.empty())
+        args.insert(args.end(), {"--until-index", restore_.until_index});
+      if (!restore_.until_time.empty())
+        args.insert(args.end(), {"--until-time", restore_.until_time});
+      if (restore_.keep_ttl) args.emplace_back("--keep-ttl");
+      return Restore(restore_.source, dir_, key_source_, args);
+    }
+    return WithKeys([this] {
+      restore_.keys = source_.keys;
+      restore_.yes = yes_;
+      return RunOffline([this] { return RestoreKeys(connection_, restore_, &SystemClock()); });
+    });
+  }
+
+  void AddRestore() {
     CLI::App* const restore =
-        Add(&app_, "restore", "Start a clone from a backup or an archive",
-            [this] { return Restore(file_, dir_, key_source_, local_.server_args); });
-    restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
-    restore->add_option("dir", dir_, "A new data directory")->required();
+        Add(&app_, "restore", "Copy keys back from a backup or an archive, or start a clone",
+            [this] { return RunRestore(); });
+    restore->add_option("source", restore_.source, "The backup or the archive")->required();
+    CLI::Option* const dir = restore->add_option("dir", dir_, "A new data directory for a clone");
+    const auto add = [restore](const char* name, auto& value, const char* text, const char* help) {
+      return restore->add_option(name, value, help)->option_text(text)->allow_extra_args(false);
+    };
+    add("--match", restore_.patterns, "PATTERN",
+        "Copy the matching keys into the running cluster; may be repeated")
+        ->excludes(dir);
+    restore->add_flag("--keep-existing", restore_.keep_existing, "Only create missing keys")
+        ->needs("--match");
+    add("--until-index", restore_.until_index, "INDEX[:RECORD]", "Stop before this command");
+    add("--until-time", restore_.until_time, "TIME",
+        "Stop before a time like 2026-03-01T12:00:00Z");
+    restore->add_flag("--keep-ttl", restore_.keep_ttl,
+                      "Give keys the TTL that remained at the restore point");
     AddKeyOptions(restore);
     restore->get_option("--key-file")->description("The master keys of the backup and the clone");
     restore->footer(
-        "All other arguments after DIR are passed to kiwi-server, for example:\n"
-        "  --until-index INDEX[:RECORD]  Stop before this command of the archive\n"
-        "  --until-time TIME             Stop before this time, such as 2026-03-01T12:00:00Z\n"
-        "  --keep-ttl                    Give keys the TTL that remained at the restore point");
+        "With --match, it is safe to interrupt this command and run it again.\n"
+        "All arguments after DIR are passed to kiwi-server.");
   }
 
   void AddArchive() {
@@ -944,7 +978,8 @@ class CommandLine {
         Add(&app_, "archive", "Archive backups and all later writes for point-in-time recovery",
             [this] {
               return WithKeys([this] {
-                if (const Status one = AnnounceShard(connection_); !one.ok()) return ExitCode(one);
+                const Status one = AnnounceShard(connection_);
+                if (!one.ok()) return ExitCode(one);
                 archiver_.cluster = connection_;
                 archiver_.keys = source_.keys;
                 return Archive(archiver_);
@@ -1125,6 +1160,7 @@ class CommandLine {
   Words args_;
   std::string file_;
   BackupOptions backup_;
+  RestoreKeysOptions restore_;
   std::string dir_;
   std::string trace_id_;
   bool json_ = false;

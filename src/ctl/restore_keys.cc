@@ -1,0 +1,280 @@
+// The source is loaded into memory, and then read twice: once to compare its keys with the cluster
+// for the plan, and once to send them. The plan binds the second pass. A key that it has found
+// missing is sent without REPLACE, so a value that a client writes in between is never lost
+// unasked.
+#include "ctl/restore_keys.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <span>
+#include <string_view>
+#include <utility>
+
+#include "backup/cluster_archive.h"
+#include "backup/target.h"
+#include "base/glob.h"
+#include "base/hash.h"
+#include "commands/core/feature_level.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "ctl/import/key_state.h"
+#include "ctl/import/pipeline.h"
+#include "ctl/import/replayer.h"
+#include "ctl/import/report.h"
+#include "ctl/output.h"
+#include "ctl/progress.h"
+#include "ctl/queries.h"
+#include "ctl/shards/topology.h"
+#include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/encoder.h"
+#include "net/resp/reply_check.h"
+#include "net/resp/request_parser.h"
+
+namespace kiwi::ctl {
+namespace {
+
+// Keys are compared in batches, which end at either limit.
+constexpr size_t kComparedKeysMax = 512;
+constexpr size_t kComparedBytesMax = size_t{4} << 20;
+constexpr size_t kNamedKeysMax = 10;
+
+class KeyRestorer {
+ public:
+  // The pointers must outlive the restorer.
+  KeyRestorer(const ClusterClientOptions& cluster, const RestoreKeysOptions* options, Clock* clock)
+      : options_(*options),
+        clock_(clock),
+        pipeline_(
+            {.cluster = cluster,
+             .on_answer = [this](const Pipeline::Request& request,
+                                 const std::string& error) { return OnAnswer(request, error); },
+             .on_second = [this] { ShowProgress(); }},
+            clock) {}
+
+  Status Run() {
+    KIWI_RETURN_IF_ERROR(Connect());
+    KIWI_ASSIGN_OR_RETURN(const backup::MergedImage source, Load());
+    for (int db = 0; db < source.image.keyspace().databases(); ++db)
+      KIWI_RETURN_IF_ERROR(Plan(source.image.db(db), static_cast<uint64_t>(db), source.slots));
+    KIWI_RETURN_IF_ERROR(AskConsent());
+    bar_.emplace();
+    const Status sent = Send(source.image);
+    bar_.reset();
+    if (!sent.ok()) {
+      return sent.WithContext(fmt::format("{} of {} keys are restored; run the command again",
+                                          restored_, steps_.size()));
+    }
+    if (appeared_ != 0)
+      PrintWarning(fmt::format("{} keys were created meanwhile, and were kept", appeared_));
+    Print(fmt::format("restored {} keys\n", restored_),
+          {{"restored", restored_}, {"failed", failed_}});
+    if (failed_ == 0) return {};
+    return {StatusCode::kInvalidArgument,
+            fmt::format("{} keys cannot be restored:{}", failed_, failures_)};
+  }
+
+ private:
+  struct Step {
+    const keyspace::Object* object = nullptr;  // Owned by the image.
+    uint64_t db = 0;
+    bool overwrites = false;
+  };
+
+  Status Connect() {
+    KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
+    if (status.error) return ErrorOf(status);
+    cluster_id_ = status["cluster_id"].text;
+    cluster_name_ = NameCluster(status);
+    KIWI_ASSIGN_OR_RETURN(const Value info, pipeline_.Ask(0, {"INFO", "cluster"}));
+    if (info.error) return ErrorOf(info);
+    if (InfoField(info.text, "cluster_enabled") == "1")
+      KIWI_RETURN_IF_ERROR(pipeline_.FindShards());
+    // Without the permission for CONFIG GET, assume the default.
+    KIWI_ASSIGN_OR_RETURN(const Value limit,
+                          pipeline_.Ask(0, {"CONFIG", "GET", "proto-max-bulk-len"}));
+    if (limit.items.size() == 2) value_bytes_max_ = static_cast<uint64_t>(limit.items[1].number());
+    return {};
+  }
+
+  bool Matches(std::string_view key) const {
+    return std::ranges::any_of(options_.patterns, [key](const std::string& pattern) {
+      return GlobMatchesAll(pattern) || GlobMatch(pattern, key);
+    });
+  }
+
+  Result<backup::MergedImage> Load() {
+    backup::MergeRequest request = {
+        .keep_ttl = options_.keep_ttl,
+        .wanted = [this](std::string_view key) { return Matches(key); }};
+    KIWI_ASSIGN_OR_RETURN(request.until,
+                          backup::ParseTarget(options_.until_index, options_.until_time));
+    KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
+    KIWI_ASSIGN_OR_RETURN(request.paths, ExpandBackupFolders({options_.source}, options_.keys));
+    KIWI_ASSIGN_OR_RETURN(
+        backup::MergedImage source,
+        backup::LoadMerged(request, options_.keys, commands::SupportedFeatureLevel(), clock_));
+    for (const std::string& path : source.ended_early)
+      PrintWarning(path + " ends before that time: its shard was idle, or its archiver is lagging");
+    if (source.slots != shards::SlotSet::All())
+      PrintWarning(options_.source + " holds only the slots " + DescribeSlots(source.slots));
+    if (const uint64_t id = source.image.host().meta.membership.cluster_id;
+        std::to_string(id) != cluster_id_) {
+      PrintWarning(fmt::format("{} comes from another cluster, {}", options_.source, id));
+    }
+    return source;
+  }
+
+  static int64_t ExpiryOf(const keyspace::Db& db, const keyspace::Object& object) {
+    return object.has_expiry() ? db.access().ToUnixMs(object.expire_at_ms()) : 0;
+  }
+
+  static KeyState StateOf(const keyspace::Db& db, const keyspace::Object& object) {
+    return {rdb::SealPayload(rdb::EncodeValue(object, db.access())), ExpiryOf(db, object)};
+  }
+
+  // Adds the steps for one database.
+  Status Plan(const keyspace::Db& db, uint64_t index, const shards::SlotSet& slots) {
+    std::vector<const keyspace::Object*> objects;
+    const int64_t now_ms = clock_->WallMs();
+    slots.ForEach([&](uint16_t slot) {
+      db.ForEachInSlot(slot, [&](const keyspace::Object& object) {
+        if (!Matches(object.key())) return true;
+        ++matched_;
+        if (object.has_expiry() && ExpiryOf(db, object) <= now_ms) {
+          ++expired_;
+        } else {
+          objects.push_back(&object);
+        }
+        return true;
+      });
+    });
+    if (!objects.empty()) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(index));
+    for (std::span<const keyspace::Object* const> rest = objects; !rest.empty();) {
+      size_t count = 0;
+      for (size_t bytes = 0;
+           count < std::min(rest.size(), kComparedKeysMax) && bytes < kComparedBytesMax; ++count) {
+        bytes += rest[count]->memory_bytes();
+      }
+      KIWI_RETURN_IF_ERROR(PlanBatch(db, index, rest.first(count)));
+      rest = rest.subspan(count);
+    }
+    return {};
+  }
+
+  Status PlanBatch(const keyspace::Db& db, uint64_t index,
+                   std::span<const keyspace::Object* const> objects) {
+    std::vector<std::string> keys;
+    for (const keyspace::Object* const object : objects) keys.emplace_back(object->key());
+    KIWI_ASSIGN_OR_RETURN(const std::vector<KeyState> present,
+                          ReadKeyStates(&pipeline_, index, keys));
+    for (size_t i = 0; i < objects.size(); ++i) {
+      const bool exists = !present[i].payload.empty() || !present[i].unreadable.empty();
+      if (exists && (options_.keep_existing ||
+                     Difference(StateOf(db, *objects[i]), present[i], /*now_ms=*/0).empty())) {
+        ++kept_;
+        continue;
+      }
+      steps_.push_back({.object = objects[i], .db = index, .overwrites = exists});
+      if (exists && ++overwritten_ <= kNamedKeysMax)
+        examples_ += "\n  " + ctl::KeyName(index, keys[i]);
+    }
+    return {};
+  }
+
+  Status AskConsent() const {
+    if (matched_ == 0)
+      return {StatusCode::kNotFound, "no key in " + options_.source + " matches at that point"};
+    const uint64_t created = steps_.size() - overwritten_;
+    Print(fmt::format("{} keys match: {} to create, {} to overwrite, {} {}, {} expired\n", matched_,
+                      created, overwritten_, kept_, options_.keep_existing ? "kept" : "unchanged",
+                      expired_),
+          {{"matched", matched_},
+           {"create", created},
+           {"overwrite", overwritten_},
+           {"unchanged", kept_},
+           {"expired", expired_}});
+    if (expired_ != 0) PrintWarning("to restore the keys that have expired since, add --keep-ttl");
+    if (overwritten_ == 0) return {};
+    return Confirm(
+        fmt::format("This will overwrite {} keys of {}, whose present values are lost:{}{}",
+                    overwritten_, cluster_name_, examples_,
+                    overwritten_ > kNamedKeysMax ? "\n  ..." : ""),
+        options_.yes, "add --yes to continue, or --keep-existing to only create keys");
+  }
+
+  Status Send(const backup::Image& image) {
+    for (const Step& step : steps_) {
+      const std::string_view key = step.object->key();
+      const KeyState state = StateOf(image.db(static_cast<int>(step.db)), *step.object);
+      if (state.payload.size() > value_bytes_max_) {
+        NoteFailure(ctl::KeyName(step.db, key),
+                    fmt::format("its {} exceed proto-max-bulk-len; raise that limit, or use "
+                                "kiwi-ctl recover --from",
+                                DescribeSize(static_cast<int64_t>(state.payload.size()))));
+        continue;
+      }
+      const std::string expiry = std::to_string(state.expires_at_ms);
+      std::vector<std::string_view> command = {"RESTORE", key, expiry, state.payload, "ABSTTL"};
+      if (step.overwrites) command.emplace_back("REPLACE");
+      Pipeline::Request request{.db = step.db, .db_after = step.db, .slot = KeySlot(key)};
+      AppendCommand(command, &request.bytes);
+      KIWI_RETURN_IF_ERROR(pipeline_.Send(std::move(request)));
+    }
+    return pipeline_.Flush();
+  }
+
+  Status OnAnswer(const Pipeline::Request& request, const std::string& error) {
+    if (error.empty()) {
+      ++restored_;
+    } else if (resp::ErrorCode(error) == "BUSYKEY") {
+      ++appeared_;
+    } else {
+      NoteFailure(ctl::KeyName(request.db, DecodeCommands(request.bytes).front()[1]), error);
+    }
+    return {};
+  }
+
+  void NoteFailure(const std::string& key, const std::string& why) {
+    if (++failed_ <= kNamedKeysMax) failures_ += fmt::format("\n  {}: {}", key, why);
+  }
+
+  void ShowProgress() {
+    if (bar_) bar_->Show(fmt::format("restored {} of {} keys", restored_, steps_.size()));
+  }
+
+  const RestoreKeysOptions& options_;
+  Clock* const clock_;
+  ShardedPipeline pipeline_;
+  std::string cluster_id_;
+  std::string cluster_name_;
+  uint64_t value_bytes_max_ = resp::ParserLimits().max_bulk_bytes;
+
+  // The plan.
+  std::vector<Step> steps_;
+  uint64_t matched_ = 0;
+  uint64_t expired_ = 0;
+  uint64_t kept_ = 0;
+  uint64_t overwritten_ = 0;
+  std::string examples_;  // A line for each of the first keys to overwrite.
+
+  std::optional<ProgressBar> bar_;  // Set while keys are sent.
+
+  // The outcome.
+  uint64_t restored_ = 0;
+  uint64_t appeared_ = 0;  // Created by a client, or by a request that was resent after a failover.
+  uint64_t failed_ = 0;
+  std::string failures_;  // A line for each of the first failed keys.
+};
+
+}  // namespace
+
+Status RestoreKeys(const ClusterClientOptions& cluster, const RestoreKeysOptions& options,
+                   Clock* clock) {
+  return KeyRestorer(cluster, &options, clock).Run();
+}
+
+}  // namespace kiwi::ctl
