@@ -127,7 +127,9 @@ void ArchiveFetch(Context& ctx) {
   if (!ArchivePositionArgs(ctx, &generation, &index)) return;
   const Result<backup::ArchivePiece> piece = ctx.server->backups->archive.Fetch(generation, index);
   if (!piece.ok()) return ReplyArchiveError(ctx, piece.status());
+  const bool sharded = ctx.server->sharding != nullptr && ctx.server->sharding->sharded();
   ReplyMap(ctx.reply, {{"commit_index", piece->commit_index},
+                       {"sharded", sharded},
                        {"leads", piece->leads},
                        {"compacted", piece->compacted},
                        {"stamp", piece->stamp},

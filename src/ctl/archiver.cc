@@ -1,11 +1,16 @@
+// Each shard has an Archiver with its own thread and folder, so a shard that is down delays no
+// other. ClusterArchiver watches the list of shards, and starts and stops these threads.
 #include "ctl/archiver.h"
 
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <atomic>
 #include <chrono>
 #include <cstdlib>
+#include <functional>
 #include <future>
+#include <iterator>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <thread>
@@ -13,12 +18,14 @@
 #include <vector>
 
 #include "backup/archive_writer.h"
+#include "backup/cluster_archive.h"
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "base/thread.h"
 #include "ctl/backup.h"
 #include "ctl/output.h"
+#include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -35,12 +42,56 @@ uint64_t UnsignedField(const Value& map, std::string_view name) {
   return number;
 }
 
-// Fetches committed entries from the leader of a cluster. Not thread-safe.
+// The state that the thread of one shard shares with ClusterArchiver. Thread-safe.
+class ArchivedShard {
+ public:
+  // If `added` is true, the shard has appeared while the archiver was running.
+  ArchivedShard(shards::ShardId id, ClusterClientOptions cluster, bool added)
+      : id_(id), added_(added), cluster_(std::move(cluster)) {}
+
+  shards::ShardId id() const { return id_; }
+  bool added() const { return added_; }
+  // Returns false as long as the cluster is not known to have shards.
+  bool sharded() const { return sharded_; }
+  void SetSharded() { sharded_ = true; }
+
+  ClusterClientOptions cluster() const KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    return cluster_;
+  }
+  void SetCluster(ClusterClientOptions cluster) KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    cluster_ = std::move(cluster);
+  }
+
+  bool stopped() const { return stopped_; }
+  void Stop() KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    stopped_ = true;
+    on_stop_.NotifyAll();
+  }
+  // Returns early after Stop.
+  void Sleep(int64_t pause_ms) KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    if (!stopped_) on_stop_.WaitFor(mu_, std::chrono::milliseconds(pause_ms));
+  }
+
+ private:
+  const shards::ShardId id_;
+  const bool added_;
+  std::atomic<bool> sharded_{false};
+  std::atomic<bool> stopped_{false};
+  mutable Mutex mu_;
+  CondVar on_stop_;
+  ClusterClientOptions cluster_ KIWI_GUARDED_BY(mu_);
+};
+
+// Fetches committed entries from the leader of a shard. Not thread-safe.
 class ArchiveSource {
  public:
-  // `clock` must outlive the source.
-  ArchiveSource(const ClusterClientOptions& options, Clock* clock)
-      : given_(options), known_(options), clock_(clock) {}
+  // The arguments must outlive the source.
+  ArchiveSource(const ArchivedShard* shard, Clock* clock)
+      : shard_(*shard), known_(shard->cluster()), clock_(clock) {}
 
   // Returns the client options, extended with the member addresses reported by the most recent
   // leader.
@@ -57,7 +108,7 @@ class ArchiveSource {
   Result<Value> Fetch(uint64_t generation, uint64_t index);
 
  private:
-  const ClusterClientOptions given_;
+  const ArchivedShard& shard_;
   ClusterClientOptions known_;
   Clock* const clock_;
   std::unique_ptr<Client> leader_;
@@ -77,15 +128,19 @@ Result<Value> AskArchiveSource(Client& client, const std::vector<std::string>& c
 }
 
 Result<Value> ArchiveSource::Connect() {
+  const ClusterClientOptions given = shard_.cluster();
+  for (const Address& node : given.nodes) {
+    if (std::ranges::count(known_.nodes, node) == 0) known_.nodes.push_back(node);
+  }
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Client> leader,
                         ClusterClient(known_, clock_).ConnectToLeader());
-  leader->SetTimeout(given_.timeout_ms);
+  leader->SetTimeout(known_.timeout_ms);
   KIWI_ASSIGN_OR_RETURN(Value status, AskArchiveSource(*leader, {"RAFT.STATUS"}));
   if (status["commit_index"].number() == 0) {
     return Status(StatusCode::kUnavailable, "the cluster has not committed its first entry");
   }
   leader_ = std::move(leader);
-  known_ = given_;
+  known_ = given;
   // In a single-node cluster, ignore the address that the node announces, because from this machine
   // that address may lead to a different server.
   if (status["members"].items.size() > 1) AddMemberAddresses(status, &known_.nodes);
@@ -103,7 +158,7 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   for (const Address& node : known_.nodes) {
     const auto member = Client::Connect(node, known_.connect, kMemberConnectMs);
     if (!member.ok()) continue;
-    (*member)->SetTimeout(given_.timeout_ms);
+    (*member)->SetTimeout(known_.timeout_ms);
     Result<Value> other = AskArchiveSource(**member, command);
     if (other.ok() && !(*other)["frame"].text.empty()) return other;
   }
@@ -232,21 +287,23 @@ int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const Archiv
   return since_ms;
 }
 
-// The archiver's main loop. It keeps fetching entries during a backup, so that a long backup does
-// not cause a gap.
+// Archives one shard. It keeps fetching entries during a backup, so that a long backup does not
+// cause a gap.
 class Archiver {
  public:
-  Archiver(const ArchiverOptions& options, backup::Writer* writer, Clock* clock)
+  Archiver(const ArchiverOptions& options, ArchivedShard* shard, backup::Writer* writer,
+           Clock* clock)
       : options_(options),
+        shard_(*shard),
         writer_(*writer),
         manifest_(writer->manifest()),
         clock_(clock),
-        source_(options.cluster, clock),
+        source_(shard, clock),
         marker_(options.cluster.connect, clock) {}
 
   Status Run() {
     KIWI_RETURN_IF_ERROR(marker_.Start());
-    for (;;) {
+    while (!shard_.stopped()) {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
@@ -254,20 +311,32 @@ class Archiver {
       // whether a backup is needed.
       if (options_.once && source_.connected() && !stamp_.empty() &&
           manifest_.last_index >= once_goal_ && !backup_.valid()) {
-        Print(fmt::format("archived index={}\n", manifest_.last_index),
-              {{"index", manifest_.last_index}});
+        const Json position = {{"shard", shard_.id()}, {"index", manifest_.last_index}};
+        Print(
+            fmt::format("{}archived index={}\n", Label(), manifest_.last_index),
+            shard_.sharded() ? Listed("shards", position) : Json{{"index", manifest_.last_index}});
         return {};
       }
-      const int64_t pause_ms = options_.once ? kOncePollMs : options_.poll_ms;
-      if (!more) std::this_thread::sleep_for(std::chrono::milliseconds(pause_ms));
+      if (!more) shard_.Sleep(options_.once ? kOncePollMs : options_.poll_ms);
     }
+    return {};
   }
 
  private:
+  std::string Label() const {
+    return shard_.sharded() ? shards::ShardName(shard_.id()) + ": " : "";
+  }
+
+  void Announce(const std::string& line, Json fields) const {
+    if (shard_.sharded()) fields["shard"] = shard_.id();
+    PrintEvent(Label() + line, fields);
+  }
+
   // Fetches the next frame of log entries and appends it to the archive. Returns true if more
   // committed entries remain.
   Result<bool> Poll() {
-    if (!source_.connected()) {
+    const bool was_connected = source_.connected();
+    if (!was_connected) {
       const Result<Value> status = source_.Connect();
       if (!status.ok()) return RetryOrFail(status.status());
       if (const Status follows = OnConnected(*status); !follows.ok()) {
@@ -276,7 +345,10 @@ class Archiver {
       }
     }
     const Result<Value> reply = source_.Fetch(manifest_.generation, manifest_.last_index);
+    // A recovery may have begun a new generation, which OnConnected follows.
+    if (was_connected && reply.status().code() == StatusCode::kMismatch) return Poll();
     if (!reply.ok()) return RetryOrFail(reply.status());
+    if ((*reply)["sharded"].number() != 0) shard_.SetSharded();
     last_error_.clear();
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
     if ((*reply)["leads"].number() != 0) stamp_ = (*reply)["stamp"].text;
@@ -285,10 +357,10 @@ class Archiver {
     const uint64_t committed = UnsignedField(*reply, "commit_index");
     if ((*reply)["compacted"].number() != 0) {
       if (!manifest_.backups.empty() || backup_.valid()) {
-        PrintEvent(fmt::format("warning: gap in the archive, the nodes have compacted these "
-                               "entries first={} last={}",
-                               before + 1, committed),
-                   {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
+        Announce(fmt::format("warning: gap in the archive, the nodes have compacted these "
+                             "entries first={} last={}",
+                             before + 1, committed),
+                 {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
       }
       writer_.ContinueAt(committed);
       // Fetch again before starting a backup, which could compact away the entries that we need
@@ -318,7 +390,7 @@ class Archiver {
       // history has not changed.
       writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
-    PrintEvent(
+    Announce(
         fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index),
         {{"event", "following"},
          {"node", status["node_id"].number()},
@@ -327,13 +399,15 @@ class Archiver {
   }
 
   // Returns `error` if it is permanent, and otherwise false, meaning that the caller should retry
-  // later. A refused command counts as permanent only before the first successful fetch.
+  // later. A refused command counts as permanent only before the first successful fetch, and
+  // never for an added shard, which may not have received the ACL users yet.
   Result<bool> RetryOrFail(const Status& error) {
-    const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
+    const bool refused =
+        error.code() == StatusCode::kInvalidArgument && !accepted_ && !shard_.added();
     if (options_.once || refused || error.code() == StatusCode::kMismatch) return error;
     if (std::exchange(last_error_, error.message()) != error.message())
-      PrintEvent("warning: cannot fetch entries, trying again: " + last_error_,
-                 {{"event", "fetch_failed"}, {"error", last_error_}});
+      Announce("warning: cannot fetch entries, trying again: " + last_error_,
+               {{"event", "fetch_failed"}, {"error", last_error_}});
     return false;
   }
 
@@ -365,17 +439,17 @@ class Archiver {
       if (options_.once) return backup.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
       retry_ns_ = clock_->MonotonicNs() + backup_pause_ms_ * 1'000'000;
-      PrintEvent(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
-                             backup_pause_ms_ / 1000, backup.status().message()),
-                 {{"event", "backup_failed"}, {"error", backup.status().message()}});
+      Announce(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
+                           backup_pause_ms_ / 1000, backup.status().message()),
+               {{"event", "backup_failed"}, {"error", backup.status().message()}});
       return {};
     }
     backup_pause_ms_ = 0;
     took_backup_ = true;
     KIWI_RETURN_IF_ERROR(writer_.AddBackup(*backup));
     KIWI_RETURN_IF_ERROR(Expire());
-    PrintEvent(fmt::format("stored a backup index={} {}", backup->index, backup->stamp),
-               {{"event", "backup"}, {"index", backup->index}, {"stamp", backup->stamp}});
+    Announce(fmt::format("stored a backup index={} {}", backup->index, backup->stamp),
+             {{"event", "backup"}, {"index", backup->index}, {"stamp", backup->stamp}});
     return {};
   }
 
@@ -384,6 +458,7 @@ class Archiver {
   }
 
   const ArchiverOptions& options_;
+  ArchivedShard& shard_;
   backup::Writer& writer_;
   const backup::Manifest& manifest_;
   Clock* const clock_;
@@ -401,12 +476,201 @@ class Archiver {
   int64_t retry_ns_ = 0;
 };
 
+// A writer is useless after an error, so this opens another one when a bucket has failed.
+Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const std::string& dir,
+                    Clock* clock) {
+  constexpr int64_t kReopenMs = 1000;
+  std::string last_error;
+  for (bool has_worked = shard->added(); !shard->stopped(); shard->Sleep(kReopenMs)) {
+    const Result<std::unique_ptr<backup::Writer>> writer = backup::Writer::Open(dir);
+    has_worked = has_worked || writer.ok();
+    if (writer.ok()) last_error.clear();
+    Status status =
+        writer.ok() ? Archiver(options, shard, writer->get(), clock).Run() : writer.status();
+    if (status.code() != StatusCode::kNetwork || options.once || !has_worked) return status;
+    if (std::exchange(last_error, status.message()) == status.message()) continue;
+    PrintEvent(fmt::format("warning: cannot write to {}, trying again: {}", dir, last_error),
+               {{"event", "store_failed"}, {"path", dir}, {"error", last_error}});
+  }
+  return {};
+}
+
+// Runs an Archiver for each shard. Not thread-safe.
+class ClusterArchiver {
+ public:
+  // The arguments must outlive this object.
+  ClusterArchiver(const ArchiverOptions* options, Clock* clock)
+      : options_(*options), clock_(clock) {}
+  // Waits for the threads.
+  ~ClusterArchiver() {
+    for (auto& [id, followed] : followed_) followed.shard->Stop();
+  }
+  ClusterArchiver(const ClusterArchiver&) = delete;
+  ClusterArchiver& operator=(const ClusterArchiver&) = delete;
+
+  Status Run() {
+    KIWI_RETURN_IF_ERROR(Begin());
+    begun_ = true;
+    if (options_.once) return AwaitAll();
+    for (;;) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(kSurveyMs));
+      // Survey first, because the error of a shard that has been removed does not count.
+      const Status surveyed = Survey();
+      if (surveyed.code() != StatusCode::kNetwork) KIWI_RETURN_IF_ERROR(surveyed);
+      if (!surveyed.ok()) Warn("cannot begin the archive of a shard, trying again", surveyed);
+      for (auto next = followed_.begin(); next != followed_.end();) {
+        Followed& followed = next->second;
+        if (followed.result.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
+          ++next;
+          continue;
+        }
+        if (!followed.shard->stopped()) return followed.Finish();
+        next = followed_.erase(next);
+      }
+    }
+  }
+
+ private:
+  static constexpr int64_t kSurveyMs = 1000;
+
+  struct Followed {
+    std::unique_ptr<ArchivedShard> shard;
+    std::string dir;
+    std::future<Status> result;  // Declared last, because the thread uses `shard`.
+
+    Status Finish() {
+      const Status status = result.get();
+      return shard->sharded() ? status.WithContext(shards::ShardName(shard->id())) : status;
+    }
+  };
+
+  // Waits until the cluster answers, and starts the first threads.
+  Status Begin() {
+    for (;; std::this_thread::sleep_for(std::chrono::milliseconds(options_.poll_ms))) {
+      const Result<Topology> topology =
+          options_.local ? Topology() : ReadTopology(options_.cluster, clock_);
+      if (topology.ok() && topology->sharded()) return Follow(*topology);
+      // Continue if SHARD STATUS is refused, because a cluster without shards does not need it.
+      const bool answers =
+          topology.ok() || topology.status().code() == StatusCode::kInvalidArgument;
+      const Result<Value> status =
+          answers ? ClusterClient(options_.cluster, clock_).Status(false) : topology.status();
+      if (status.ok()) {
+        cluster_id_ = (*status)["cluster_id"].text;
+        return Start(static_cast<shards::ShardId>((*status)["shard"].number()), options_.cluster);
+      }
+      if (options_.once || status.status().code() == StatusCode::kInvalidArgument)
+        return status.status();
+      Warn("cannot fetch entries, trying again", status.status());
+    }
+  }
+
+  // Lets every shard catch up, even if another one fails.
+  Status AwaitAll() {
+    Status first_error;
+    const auto running = [](const auto& entry) { return entry.second.result.valid(); };
+    while (std::ranges::any_of(followed_, running)) {
+      for (auto& [id, followed] : followed_) {
+        if (!followed.result.valid()) continue;
+        if (const Status status = followed.Finish(); first_error.ok()) first_error = status;
+      }
+      if (first_error.ok()) first_error = Survey();
+    }
+    return first_error;
+  }
+
+  // Reads the list of shards again. Sends nothing to a cluster without shards, whose replies to
+  // RAFT.ARCHIVE FETCH tell when that changes.
+  Status Survey() {
+    const auto sharded = [](const auto& entry) { return entry.second.shard->sharded(); };
+    if (options_.local || std::ranges::none_of(followed_, sharded)) return {};
+    // The nodes of shard 1 come first, because they keep the list.
+    std::vector<Address> nodes;
+    for (const auto& [id, followed] : followed_)
+      std::ranges::copy(followed.shard->cluster().nodes, std::back_inserter(nodes));
+    std::ranges::copy(options_.cluster.nodes, std::back_inserter(nodes));
+    Status why(StatusCode::kUnavailable, "no node lists the shards");
+    for (const Address& node : nodes) {
+      const Result<Topology> topology = PeekTopology(node, options_.cluster);
+      if (topology.ok() && topology->sharded() && topology->cluster_id == cluster_id_)
+        return Follow(*topology);
+      if (!topology.ok()) why = topology.status();
+    }
+    Warn("cannot list the shards, so some may not be archived", why);
+    return {};
+  }
+
+  Status Follow(const Topology& topology) {
+    cluster_id_ = topology.cluster_id;
+    listed_ = true;
+    for (const Shard& shard : topology.shards) {
+      const ClusterClientOptions cluster = OptionsFor(shard, options_.cluster);
+      if (!followed_.contains(shard.id)) KIWI_RETURN_IF_ERROR(Start(shard.id, cluster));
+      followed_.at(shard.id).shard->SetCluster(cluster);
+    }
+    for (auto& [id, followed] : followed_) {
+      if (topology.Find(id) != nullptr || followed.shard->stopped()) continue;
+      followed.shard->Stop();
+      PrintEvent(
+          fmt::format("shard {} has been removed; its archive stays in {}", id, followed.dir),
+          {{"event", "removed"}, {"shard", id}, {"path", followed.dir}});
+    }
+    last_error_.clear();
+    return {};
+  }
+
+  Status Start(shards::ShardId id, ClusterClientOptions cluster) {
+    KIWI_ASSIGN_OR_RETURN(std::string dir, FolderOf(id));
+    cluster.shard = id;
+    Followed& followed = followed_[id];
+    followed.shard = std::make_unique<ArchivedShard>(id, std::move(cluster), begun_);
+    if (listed_) followed.shard->SetSharded();
+    followed.dir = std::move(dir);
+    followed.result = std::async(std::launch::async, ArchiveShard, std::cref(options_),
+                                 followed.shard.get(), followed.dir, clock_);
+    return {};
+  }
+
+  // Returns the folder that holds the shard's archive, or else a new one.
+  Result<std::string> FolderOf(shards::ShardId id) const {
+    KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(options_.dir));
+    const std::string own = backup::ShardArchivePath(options_.dir, id);
+    std::string folder = archives.empty() && !listed_ ? options_.dir : own;
+    for (const std::string& archive : archives) {
+      const auto in_use = [&archive](const auto& entry) { return entry.second.dir == archive; };
+      if (std::ranges::any_of(followed_, in_use)) continue;
+      KIWI_ASSIGN_OR_RETURN(const backup::Manifest manifest, backup::ReadManifest(archive));
+      if (manifest.generation != 0 && std::to_string(manifest.cluster_id) != cluster_id_) {
+        return Status(StatusCode::kMismatch,
+                      archive + " belongs to another cluster: archive into a new directory");
+      }
+      if (manifest.shard == id || archive == own) return archive;
+      // A manifest is empty for a moment when a recovery begins a new generation.
+      if (manifest.generation == 0 && archive == options_.dir) folder = archive;
+    }
+    return folder;
+  }
+
+  // Prints a warning, unless the previous one had the same cause.
+  void Warn(const std::string& what, const Status& why) {
+    if (std::exchange(last_error_, why.message()) == why.message()) return;
+    PrintEvent(fmt::format("warning: {}: {}", what, last_error_),
+               {{"event", "fetch_failed"}, {"error", last_error_}});
+  }
+
+  const ArchiverOptions& options_;
+  Clock* const clock_;
+  std::string cluster_id_;
+  bool listed_ = false;  // The cluster has listed its shards.
+  bool begun_ = false;   // The threads of the initial shards have been started.
+  std::string last_error_;
+  std::map<shards::ShardId, Followed> followed_;
+};
+
 }  // namespace
 
 Status RunArchiver(const ArchiverOptions& options, Clock* clock) {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<backup::Writer> writer,
-                        backup::Writer::Open(options.dir));
-  return Archiver(options, writer.get(), clock).Run();
+  return ClusterArchiver(&options, clock).Run();
 }
 
 }  // namespace kiwi::ctl

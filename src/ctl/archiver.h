@@ -1,5 +1,5 @@
-// `kiwi-ctl archive` continuously saves a cluster's backups and committed log entries to a
-// directory (docs/guides/restore.md).
+// `kiwi-ctl archive` continuously saves the backups and committed log entries of all shards of a
+// cluster (docs/guides/restore.md). backup/cluster_archive.h describes the folders.
 #pragma once
 
 #include <cstdint>
@@ -19,12 +19,13 @@ struct ArchiverOptions {
   int64_t poll_ms = 1000;
   int64_t backup_every_s = 86'400;
   int64_t retain_s = 7 * 86'400;
-  bool once = false;  // Catch up, take a backup if one is due, and return.
+  bool local = false;  // Archive only the shard of `cluster.nodes`.
+  bool once = false;   // Catch up, take a backup if one is due, and return.
 };
 
 // Runs the archiver and prints its progress. Unless `once` is set, it retries after any node or
-// network failure, and returns only for an error that needs an operator. The process may be killed
-// at any moment.
+// network failure, and returns only if some shard has an error that needs an operator. The process
+// may be killed at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

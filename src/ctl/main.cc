@@ -978,7 +978,7 @@ class CommandLine {
         Add(&app_, "archive", "Archive backups and all later writes for point-in-time recovery",
             [this] {
               return WithKeys([this] {
-                const Status one = AnnounceShard(connection_);
+                const Status one = archiver_.local ? AnnounceShard(connection_) : Status();
                 if (!one.ok()) return ExitCode(one);
                 archiver_.cluster = connection_;
                 archiver_.keys = source_.keys;
@@ -1002,6 +1002,7 @@ class CommandLine {
         ->add_option("--poll-ms", archiver_.poll_ms, "Fetch new entries this often (default 1000)")
         ->option_text("MS")
         ->check(CLI::Range(1, 3'600'000));
+    command->add_flag("--local", archiver_.local, "Archive only the shard of --node");
     command->add_flag("--once", archiver_.once, "Catch up, take a backup if one is due, and exit");
     AddKeyOptions(command);
     command->footer("docs/guides/restore.md describes the whole procedure.");

@@ -357,7 +357,7 @@ def test_the_archive_undoes_a_flush(plane, tmp_path):
         assert release.ask(pod, "SET", "key", 1) == release.ask(pod, "FLUSHALL") == "OK"
 
         (tmp_path / "keys").write_bytes(base64.b64decode(api.get("Secret", "keys")["data"]["keys"]))
-        archive = release.volume("kiwi-archive") / "shard-1"
+        archive = release.volume("kiwi-archive")
         search = ("log", archive, "--key-file", tmp_path / "keys", "--match=flushall")
         position = wait_until("the flush is archived", lambda: ctl(*search).stdout.split(), SECONDS, 0.5)[0]
         release.upgrade(f"recover.generation=1,recover.from=archive,recover.args={{--until-index={position}}}")

@@ -68,13 +68,13 @@ def succeeded(result):
     return result.stdout
 
 
-class RunningImport:
-    """A running `kiwi-ctl import`, with its output in `folder`. The end of a `with` block kills it."""
+class Background:
+    """A running subcommand of kiwi-ctl, with its output in `folder`. The end of a `with` block kills it."""
 
-    def __init__(self, folder, node, *words):
-        self.log = folder / "import.log"
+    def __init__(self, folder, node, subcommand, *words):
+        self.log = folder / f"{subcommand}.log"
         with open(self.log, "wb") as out:
-            self.process = subprocess.Popen(ctl_command("import", *words, node=node), stdin=subprocess.DEVNULL,
+            self.process = subprocess.Popen(ctl_command(subcommand, *words, node=node), stdin=subprocess.DEVNULL,
                                             stdout=out, stderr=out)
 
     def __enter__(self):
@@ -89,7 +89,7 @@ class RunningImport:
         return self.log.read_text()
 
     def await_line(self, text):
-        wait_until(f"the import says {text}", lambda: text in self.said() or self.process.poll() is not None)
+        wait_until(f"kiwi-ctl says {text}", lambda: text in self.said() or self.process.poll() is not None)
         assert text in self.said()
 
     def wait(self):
@@ -100,6 +100,11 @@ class RunningImport:
         """Presses Ctrl-C, and returns the exit code."""
         self.process.send_signal(signal.SIGINT)
         return self.wait()
+
+
+class RunningImport(Background):
+    def __init__(self, folder, node, *words):
+        super().__init__(folder, node, "import", *words)
 
     def start_cutover(self):
         """Ends the following of --follow --cutover."""

@@ -219,7 +219,8 @@ void ReplyListedShard(Context& ctx, const shards::ShardInfo& info, const shards:
             {"leader", summary.ok ? summary.leader : 0},
             {"keys", summary.keys},
             {"bytes", summary.bytes},
-            {"migrating", summary.migrating}},
+            {"migrating", summary.migrating},
+            {"archived", summary.archived}},
            /*further=*/1);
   ctx.reply.Bulk("nodes");
   ctx.reply.Array(info.nodes.size());

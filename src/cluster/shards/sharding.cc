@@ -174,6 +174,10 @@ std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
   return port == 0 ? std::string() : owner->client_host + ":" + std::to_string(port);
 }
 
+bool Sharding::LeadsWithoutArchiver() const {
+  return self_.leader() == self_.id() && node_.node().persister().archived() == 0;
+}
+
 LocalShard Sharding::local() {
   return {.node = &node_.engine->node(),
           .keyspace = &node_.engine->keyspace(),
@@ -393,7 +397,12 @@ void CheckShardConditions(Sharding* sharding, health::ConditionList& out) {
   static constexpr health::Kind kMigrationStuck = {
       "migration-stuck", health::Severity::kDegraded, health::kNoEffect,
       "make sure that both shards have leaders, and that these reach each other"};
+  static constexpr health::Kind kShardNotArchived = {
+      "shard-not-archived", health::Severity::kDegraded, health::kNoEffect,
+      "run kiwi-ctl archive for the whole cluster, or RAFT.ARCHIVE FORGET on the nodes of the "
+      "other shards"};
   std::vector<std::string> down;
+  std::string unarchived;
   std::string stuck;
   if (sharding != nullptr && sharding->sharded()) {
     const KnownShards known = sharding->directory().Describe();
@@ -401,6 +410,9 @@ void CheckShardConditions(Sharding* sharding, health::ConditionList& out) {
       if (!summary.ok && summary.id != known.state->id)
         down.push_back(
             fmt::format("shard {} has no leader, or is cut off from this node", summary.id));
+      if (summary.archived && summary.id != known.state->id && sharding->LeadsWithoutArchiver())
+        unarchived = fmt::format("shard {} is archived, but no archiver follows shard {}",
+                                 summary.id, known.state->id);
     }
     for (const Phase phase : {Phase::kReady, Phase::kCommitted}) {
       for (const Migration* migration : MigrationsIn(*known.state, phase)) {
@@ -412,6 +424,8 @@ void CheckShardConditions(Sharding* sharding, health::ConditionList& out) {
   // A node that has just started has not heard from the other shards yet.
   out.Check(kShardDown, fmt::format("{}", fmt::join(down, "; ")), {.after_ms = 3000});
   out.Check(kMigrationStuck, std::move(stuck), {.after_ms = 10'000});
+  // A running archiver finds a new or recovered shard within a few seconds.
+  out.Check(kShardNotArchived, std::move(unarchived), {.after_ms = 5000});
 }
 
 void AddShardStats(Sharding* sharding, metrics::Report& out) {

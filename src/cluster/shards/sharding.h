@@ -56,6 +56,8 @@ class Sharding {
   // Any thread may call the following methods, which never wait.
   bool sharded() const { return store_.state()->sharded(); }
   ShardId id() const { return store_.state()->id; }
+  // Returns true if this node leads its shard, and no archiver fetches from it.
+  bool LeadsWithoutArchiver() const;
   ShardFigures ReadFigures();
   std::vector<NodeHealth> RecentHealth() { return health_cache_.Read(); }
 

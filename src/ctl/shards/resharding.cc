@@ -428,6 +428,28 @@ Status EvenOut(DirectoryClient* directory) {
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
 
+// If the cluster is archived, gives the archiver time to find the new shard before any slot moves
+// there. Only warns if it does not, because the archiver may run just once in a while.
+Status AwaitArchiver(DirectoryClient* directory, shards::ShardId id) {
+  constexpr int64_t kArchiverPatienceMs = 10'000;
+  const int64_t deadline_ns =
+      directory->clock()->MonotonicNs() +
+      std::min(directory->options().timeout_ms, kArchiverPatienceMs) * 1'000'000;
+  bool missed = false;
+  const auto settled = [&](const Topology& topology) {
+    const Shard* const added = topology.Find(id);
+    missed = added != nullptr && !added->archived &&
+             std::ranges::any_of(topology.shards, &Shard::archived);
+    return !missed || directory->clock()->MonotonicNs() > deadline_ns;
+  };
+  KIWI_RETURN_IF_ERROR(directory->Await(settled).status());
+  if (missed) {
+    PrintWarning(fmt::format(
+        "other shards are archived, but no archiver follows shard {}: run kiwi-ctl archive", id));
+  }
+  return {};
+}
+
 constexpr char kRunAgain[] = "No data was lost. Run the same command again to continue.";
 
 }  // namespace
@@ -442,6 +464,7 @@ Status AddShard(DirectoryClient* directory, const std::vector<std::string>& node
     return added == nullptr || added->ok;
   };
   KIWI_RETURN_IF_ERROR(WithAdvice(directory->Await(is_up).status(), kRunAgain));
+  KIWI_RETURN_IF_ERROR(WithAdvice(AwaitArchiver(directory, id), kRunAgain));
   if (rebalance) KIWI_RETURN_IF_ERROR(WithAdvice(EvenOut(directory), kRunAgain));
   PrintLine(fmt::format("Shard {} is in service.", id));
   return {};

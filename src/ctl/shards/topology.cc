@@ -26,6 +26,7 @@ Result<Shard> ParseShard(const Value& map, bool tls) {
   parsed.draining = map["draining"].number() != 0;
   parsed.ok = map["state"].text == "ok";
   parsed.migrating = map["migrating"].number() != 0;
+  parsed.archived = map["archived"].number() != 0;
   parsed.leader = static_cast<uint64_t>(map["leader"].number());
   parsed.keys = map["keys"].number();
   parsed.bytes = map["bytes"].number();

@@ -28,6 +28,7 @@ struct Shard {
   bool draining = false;
   bool ok = false;
   bool migrating = false;
+  bool archived = false;
   uint64_t leader = 0;  // A node id, or 0 if no leader is known.
   int64_t keys = 0;
   int64_t bytes = 0;

@@ -50,6 +50,7 @@ KINDS = {
     "save-failed": (WARNING, READY),
     "settings-not-in-force": (WARNING, READY),
     "shard-down": (DEGRADED, READY),
+    "shard-not-archived": (DEGRADED, READY),
     "shutting-down": (UNAVAILABLE, UNREADY),
     "storage-failed": (UNAVAILABLE, UNREADY),
     "threads-stalled": (UNAVAILABLE, UNREADY),
@@ -504,6 +505,14 @@ def test_a_dead_shard_leaves_the_others_ready_and_holds_up_a_rollout(start_shard
     succeeded(ctl("status", "--wait", node=node))
     assert other.command("DBSIZE") == 0
     ended(node, "shard-down")
+
+
+def test_a_shard_that_the_archive_leaves_out_is_reported(start_shards, tmp_path):
+    first, second = start_shards(metrics=True).servers
+    succeeded(ctl("archive", tmp_path / "archive", "--once", "--local", node=first))
+    assert "follows shard 2" in shown(second, "shard-not-archived")["message"]
+    succeeded(ctl("archive", tmp_path / "archive", "--once", node=first))
+    ended(second, "shard-not-archived")
 
 
 @pytest.mark.slow

@@ -100,7 +100,7 @@ def test_a_lost_shard_gets_each_slot_from_the_file_that_has_it(shards, folder, l
 @pytest.mark.slow
 @pytest.mark.parametrize("survives", [True, False])
 def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, survives):
-    archive, second = ("archive", tmp_path / "archive", "--once"), shards.servers[1]
+    archive, second = ("archive", tmp_path / "archive", "--once", "--local"), shards.servers[1]
     assert "only on shard 2" in ctl(*archive, node=second).stderr
     ok(second.command("FLUSHALL"))
     assert shards.command("EXPIRE", key_in(0, 2000), 100_000) == 1
@@ -117,9 +117,9 @@ def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, su
 def test_all_shards_roll_back_to_a_time_although_one_was_idle(shards, tmp_path):
     idle, busy = tmp_path / "idle", tmp_path / "busy"
     for server, archive in zip(shards.servers, (idle, busy)):
-        succeeded(ctl("archive", archive, "--once", node=server))
+        succeeded(ctl("archive", archive, "--once", "--local", node=server))
     ok(shards.servers[1].command("FLUSHALL"))
-    succeeded(ctl("archive", busy, "--once", node=shards.servers[1]))
+    succeeded(ctl("archive", busy, "--once", "--local", node=shards.servers[1]))
     time = re.search(r"time=(\S+)", succeeded(ctl("log", busy, "--command", "flushall")))[1]
     until = ("--from", idle, "--from", busy, "--until-time")
     assert "the archive ends" in refusal(try_recover(shards.servers, "--yes", *until, "2999-01-01T00:00:00Z"))

@@ -59,7 +59,8 @@ ShardSummary SummaryOf(const Report& leader) {
           .failed = leader.failed,
           .migrating = leader.migrating,
           .keys = leader.keys,
-          .bytes = leader.bytes};
+          .bytes = leader.bytes,
+          .archived = leader.archived};
 }
 
 bool KnowsMore(const Directory& own, const Directory& other) {

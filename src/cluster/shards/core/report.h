@@ -87,11 +87,12 @@ struct Report {
   // Included only by a leader, and only while the receiver's directory or slot map differs.
   std::optional<Directory> directory;
   Vitals vitals;
+  bool archived = false;  // An archiver has fetched entries from this node.
 
   bool leads() const { return leader != 0 && leader == node; }
   static auto Fields(auto& r) {
     return std::tie(r.shard, r.serves, r.node, r.term, r.leader, r.directory_digest, r.table_digest,
-                    r.failed, r.keys, r.bytes, r.migrating, r.directory, r.vitals);
+                    r.failed, r.keys, r.bytes, r.migrating, r.directory, r.vitals, r.archived);
   }
 };
 
@@ -105,9 +106,11 @@ struct ShardSummary {
   bool migrating = false;
   uint64_t keys = 0;
   uint64_t bytes = 0;
+  bool archived = false;
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.term, s.leader, s.ok, s.failed, s.migrating, s.keys, s.bytes);
+    return std::tie(s.id, s.term, s.leader, s.ok, s.failed, s.migrating, s.keys, s.bytes,
+                    s.archived);
   }
 };
 

@@ -124,6 +124,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   own.keys = CountKeys();
   own.bytes = local_.keyspace->memory_bytes();
   own.migrating = state->migrating();
+  own.archived = local_.node->persister().archived() != 0;
   if (vitals_) own.vitals = vitals_();
 
   reported_ = state;

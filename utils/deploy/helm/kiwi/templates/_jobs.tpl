@@ -121,18 +121,13 @@ find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
 ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -vr
 {{- end }}
 
-{{/* The script runs an archiver for each shard, and ends with the first one that exits. It names at most three pods of
-a shard, so that scaling does not change it. */}}
+{{/* One archiver follows all shards. The script names at most three pods of the first shard, so that scaling does not
+change it. */}}
 {{- define "kiwi.archiveScript" -}}
-# Process 1 ignores a signal that has no handler.
-trap 'exit 0' TERM
-{{- range $ordinal := untilStep 1 (add1 (max 1 .Values.shards) | int) 1 }}
-{{- $shard := set (pick $ "Values" "Release") "Ordinal" $ordinal }}
-kiwi-ctl {{ include "kiwi.loginFlags" $ }}
-{{- range until (min 3 $.Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
-  archive{{ include "kiwi.keyFlag" $ }}{{ range $.Values.archive.args }} {{ squote . }}{{ end }} /backups/shard-{{ $ordinal }} &
-{{- end }}
-wait -n
+{{- $shard := set (pick . "Values" "Release") "Ordinal" 1 -}}
+exec kiwi-ctl {{ include "kiwi.loginFlags" . }}
+{{- range until (min 3 .Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
+  archive{{ include "kiwi.keyFlag" . }}{{ range .Values.archive.args }} {{ squote . }}{{ end }} /backups
 {{- end }}
 
 {{/* Names the Secret by which the setup job knows that the bootstrap, or the recovery, has happened. The name must stay
@@ -203,9 +198,7 @@ backup={{ with $recover.backup }}/backups/{{ . }}{{ else }}$(ls -td /backups/{{ 
 ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{- with $recover.shard }} --shard={{ int . }}{{ end }}
 {{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ include "kiwi.keyFlag" . }}{{ end }}
-{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }}
-{{- with $recover.backup }} --from=/backups/{{ . }}
-{{- else }}{{ range until (max 1 .Values.shards | int) }} --from=/backups/shard-{{ add1 . }}{{ end }}{{ end }}
+{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }} --from=/backups{{ with $recover.backup }}/{{ . }}{{ end }}
 {{- end }}
 {{- if eq $recover.from "empty" }} --empty{{ end }}
 {{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }

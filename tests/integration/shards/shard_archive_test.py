@@ -1,0 +1,156 @@
+"""One archiver follows all shards, and every command reads their archives as one (docs/guides/restore.md)."""
+import re
+import shutil
+from time import sleep
+
+import pytest
+
+from testing.ctl import Background, ctl, recover, refusal, succeeded
+from testing.resp import ok
+from testing.shards import raft_address, shard_status, start_uninitialized
+from testing.wait import wait_until
+
+KEYS = {f"key{i}": f"value{i}".encode() for i in range(100)}
+
+
+@pytest.fixture
+def archive(tmp_path):
+    return tmp_path / "archive"
+
+
+def fill(shards):
+    for key, value in KEYS.items():
+        ok(shards.command("SET", key, value))
+
+
+def contents(shards):
+    values = {key: shards.command("GET", key) for key in KEYS}
+    return {key: value for key, value in values.items() if value is not None}
+
+
+def catch_up(shards, archive, *options):
+    return succeeded(ctl(*options, "archive", archive, "--once", node=shards.servers[0]))
+
+
+def pass_a_millisecond():
+    """Gives the next write a later time than all earlier ones, so that a time separates them."""
+    sleep(0.005)
+
+
+def mark(shards, archive, index, name):
+    """Writes to a shard, and returns the time of that write once a running archiver has stored it."""
+    pass_a_millisecond()
+    ok(shards.command("SET", shards.key_on(index, "mark"), name))
+    line = wait_until(f"{name} is archived", lambda: ctl("log", archive, "--match", name).stdout, pause=0.1)
+    return re.search(r"time=(\S+)", line)[1]
+
+
+def test_every_command_takes_the_archive_of_all_shards(start_shards, start_node, archive):
+    shards = start_shards(2)
+    first, second = shards.servers
+    fill(shards)
+    assert "shard 2: archived index=" in catch_up(shards, archive)
+    shards.migrate(0, 1, 0, 2000)
+    ok(second.command("FLUSHALL"))
+    pass_a_millisecond()
+    ok(shards.command("SET", shards.key_on(0, "later"), 1))
+    catch_up(shards, archive)
+    assert re.findall(r"archive cluster=\d+ shard=(\d)", succeeded(ctl("check", archive))) == ["1", "2"]
+    flush = succeeded(ctl("log", archive, "--command", "flushall"))
+    position, time = re.match(r"(\S+) shard=2 .*time=(\S+)", flush).groups()
+    assert "own log positions" in refusal(ctl("log", archive, "--from", 2))
+    assert "own log positions" in refusal(ctl("restore", archive, "--match=*", "--until-index", position, node=first))
+
+    clone = start_node({"restore-from": archive, "until-time": time})
+    assert clone.command("MGET", *KEYS) == list(KEYS.values()) and clone.command("DBSIZE") == len(KEYS)
+    succeeded(ctl("restore", archive / "shard-2", "--match", "key1*", "--until-index", position, node=first))
+    assert shards.command("GET", "key1") == b"value1" and contents(shards) != KEYS
+    succeeded(ctl("restore", archive, "--match", "key*", "--until-time", time, node=second))
+    assert contents(shards) == KEYS and shards.count_keys() == len(KEYS) + 1
+
+    recover(shards.servers, "--from", archive, "--until-time", time)
+    assert contents(shards) == KEYS and shards.count_keys() == len(KEYS)
+    shutil.rmtree(archive / "shard-2")
+    assert "lacks shard 2" in refusal(ctl("check", archive))
+
+
+def test_keys_return_from_a_backup_of_shards_after_their_slots_have_moved(start_shards, tmp_path):
+    shards = start_shards(2)
+    fill(shards)
+    succeeded(ctl("backup", tmp_path / "backup", node=shards.servers[0]))
+    shards.migrate(0, 1, 0, 4000)
+    for server in shards.servers:
+        ok(server.command("FLUSHALL"))
+    assert "restored 100 keys" in succeeded(ctl("restore", tmp_path / "backup", "--match", "*", node=shards.servers[0]))
+    assert contents(shards) == KEYS
+
+
+@pytest.mark.slow
+def test_the_archiver_follows_added_recovered_and_removed_shards(start_shards, start_node, archive, tmp_path):
+    shards = start_shards(1)
+    first = shards.servers[0]
+    fill(shards)
+    with Background(tmp_path, first, "archive", archive, "--poll-ms", 20) as archiver:
+        archiver.await_line("stored a backup")
+        alone = mark(shards, archive, 0, "before-the-split")
+        shards.add_shard()
+        archiver.await_line("shard 2: stored a backup")
+        shards.migrate(0, 1, 0, 8000)
+        ok(shards.command("SET", "key0", "changed"))
+        split = mark(shards, archive, 1, "after-the-split")
+        assert start_node({"restore-from": archive, "until-time": alone}).command("MGET", *KEYS) == list(KEYS.values())
+
+        recover(shards.servers, "--shard", 2, "--from", archive / "shard-2")
+        wait_until("the new generation is archived", lambda: archiver.said().count("shard 2: stored a backup") == 2)
+        assert "generation-1" in refusal(ctl("restore", archive, "--match", "*", "--until-time", split, node=first))
+        recovered = mark(shards, archive, 1, "after-the-recovery")
+
+        succeeded(ctl("shard", "remove", "--yes", 2, node=first))
+        archiver.await_line("shard 2 has been removed")
+        shards.servers[1].kill()
+        ok(first.command("SET", "key1", "last-write"))
+        wait_until("it is archived", lambda: "key1" in ctl("log", archive, "--match", "last-write").stdout, pause=0.1)
+    succeeded(ctl("check", archive))
+    expected = KEYS | {"key0": b"changed"}
+    clone = start_node({"restore-from": archive, "until-time": recovered})
+    assert clone.command("MGET", *KEYS) == list(expected.values())
+    ok(first.command("FLUSHALL"))
+    recover([first], "--from", archive)
+    assert {key: first.command("GET", key) for key in KEYS} == expected | {"key1": b"last-write"}
+
+
+@pytest.mark.slow
+def test_a_running_archiver_notices_that_the_cluster_gets_shards(start_shards, start_node, archive, tmp_path):
+    factory = start_shards(1)
+    (first,), added = factory.new_cluster().start().servers, factory.new_cluster().servers
+    with Background(tmp_path, first, "archive", archive, "--poll-ms", 20) as archiver:
+        archiver.await_line("stored a backup")
+        for key, value in KEYS.items():
+            ok(first.command("SET", key, value))
+        pass_a_millisecond()
+        ok(first.command("SET", "key0", "mistake"))
+        succeeded(ctl("shard", "add", *start_uninitialized(added), node=first))
+        archiver.await_line("shard 2: stored a backup")
+    succeeded(ctl("archive", archive, "--once", node=added[0]))
+    assert start_node({"restore-from": archive}).command("MGET", *KEYS) == [b"mistake", *list(KEYS.values())[1:]]
+    time = re.search(r"time=(\S+)", succeeded(ctl("log", archive, "--command", "set", "--match", "mistake")))[1]
+    recover([first], "--from", archive, "--until-time", time)
+    assert [server.status()["generation"] for server in (first, *added)] == [2, 2]
+    assert b"value0" in (server.command("GET", "key0") for server in (first, *added))
+
+
+def test_an_archive_of_one_shard_grows_into_that_of_the_cluster(start_shards, archive):
+    shards = start_shards(1)
+    first = shards.servers[0]
+    succeeded(ctl("archive", archive, "--once", "--local", node=first))
+    wait_until("it is reported", lambda: shard_status(first)["shards"][0]["archived"])
+    added = shards.new_cluster()
+    start_uninitialized(added.servers)
+    said = succeeded(ctl("--timeout", 3, "shard", "add", *map(raft_address, added.servers), node=first))
+    assert "no archiver follows shard 2" in said
+
+    ok(shards.admin("ACL", "SETUSER", "old", "on", ">secret", "+raft.status", "+raft.archive", "+raft.fetch_backup"))
+    assert "cannot list the shards" in catch_up(shards, archive, "--user", "old", "--password", "secret")
+    catch_up(shards, archive)
+    assert (archive / "manifest").exists() and [path.name for path in archive.glob("shard-*")] == ["shard-2"]
+    assert re.findall(r"archive cluster=\d+ shard=(\d)", succeeded(ctl("check", archive / "shard-1"))) == ["1"]
