@@ -24,3 +24,5 @@ identity_sim_trace(recovery_activates nine 1 cut:-2 snapshot move:-1:2:3:11 star
 identity_sim_trace(old_site_returns files 1 cut:2 recover:2 power-cut:0:1 power-cut:1:1)
 identity_sim_trace(old_copy_crashes shards 1 cut:1 power-cut:1:1 snapshot heal put-back:1)
 identity_sim_trace(slot_passes_through nine 1 move:-1:0:2:7 snapshot move:-1:0:3:8 cut:5 put-back:-3)
+identity_sim_trace(sole_voter_follows grown 1 put-back:0)
+identity_sim_trace(sole_voter_stops grown 1 cut:0 put-back:0 heal)

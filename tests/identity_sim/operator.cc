@@ -411,6 +411,10 @@ State SetUp(const Layout& layout) {
   State state{.layout = &layout, .random = Random(~uint64_t{0} / 3)};
   state.machines.resize(layout.peers.size());
   for (int m = 0; m < state.size(); ++m) Servers(state).Wipe(m);
+  if (layout.initial_members.size() == 1 && layout.shard_size == 0) {
+    // Save a copy of the first disk while it is the only voter.
+    for (const Verb verb : {Verb::kCut, Verb::kSnapshot, Verb::kHeal}) Play(state, {verb, 0});
+  }
   if (layout.bootstrapped) Play(state, {Verb::kCreate});
   for (int id = 2; id <= layout.shards; ++id) {
     Play(state, {Verb::kShardAdd, kAll, (id - 1) * layout.shard_size});

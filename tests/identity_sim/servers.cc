@@ -213,6 +213,7 @@ void Servers::ChangeMembership(int leader, FunctionRef<void(raft::Membership&)> 
     auto next = std::make_shared<raft::Membership>(*log.membership);
     change(*next);
     next->index = log.index;
+    if (next->voters != log.membership->voters) next->voters_term = log.term;
     log.membership = std::move(next);
   });
   Disconnect();
