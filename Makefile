@@ -188,6 +188,10 @@ migration: test-deps programs ## migrate from Redis, Valkey and Kvrocks, and bac
 	@$(SOAK) tests/integration/tools/migration_test.py tests/integration/tools/import_test.py \
 	  tests/integration/durability/rdb_file_test.py
 
+test-s3: test-deps programs ## back up to SeaweedFS, kill it and the archiver under load, and restore (needs micromamba)
+	@deps/peers.sh seaweedfs
+	@$(SOAK) tests/integration/durability/bucket_test.py
+
 sim: configure-tests ## run the Raft simulator (SEEDS=10000 EVENTS=5000, or SEED=7 TRACE=1)
 	@$(NINJA) build kiwi-sim
 	@build/tests/sim/kiwi-sim $(or $(ARGS),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10000) --report) \

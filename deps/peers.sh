@@ -2,7 +2,7 @@
 # Usage: deps/peers.sh [OTHER_PEER...]
 #
 # Installs current Valkey and Redis from conda-forge into .cache/peers, for `make bench` and `make migration`.
-# Another peer is kvrocks, or a name with a version, such as redis-7.0.
+# Another peer is kvrocks, seaweedfs, or a name with a version, such as redis-7.0.
 #
 # Without micromamba, or if an installation fails, the benchmark uses an installed server or the reference server.
 # Remove .cache/peers to get newer versions.
@@ -19,8 +19,9 @@ for peer in valkey redis "$@"; do
   folder=$PWD/.cache/peers/$peer
   IFS=- read -r name version <<<"$peer"
   program=$name-server
-  [[ $name != kvrocks ]] || program=$name
+  [[ $name != kvrocks && $name != seaweedfs ]] || program=$name
   package=$program${version:+=$version}
+  [[ $name != seaweedfs ]] || program=weed
   [[ ! -x $folder/bin/$program ]] || continue
   echo "Installing $package into .cache/peers/$peer"
   rm -rf "$folder"

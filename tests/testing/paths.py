@@ -15,8 +15,8 @@ def kiwi_ctl():
 
 
 def peer(name):
-    """Returns the path of current "redis", "valkey" or "kvrocks", or of an older server such as "redis-7.0"."""
-    program = name if name == "kvrocks" else f"{name.partition('-')[0]}-server"
+    """Returns the path of current "redis", "valkey", "kvrocks" or "seaweedfs", or of a version such as "redis-7.0"."""
+    program = {"kvrocks": "kvrocks", "seaweedfs": "weed"}.get(name, f"{name.partition('-')[0]}-server")
     path = ROOT / ".cache" / "peers" / name / "bin" / program
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; deps/peers.sh installs it")
