@@ -188,7 +188,27 @@ def test_maxmemory_follows_the_memory_limit_unless_it_is_set(values, expected):
 
 
 @soak
+def test_a_bucket_replaces_the_claims_and_the_ids_can_be_left_to_openshift():
+    import yaml  # `make test` collects this file without the package.
+    values = ("s3.url=s3://b/p/,s3.existingSecret=aws,s3.endpoint=https://s3:9000,s3.caKey=ca.crt,archive.enabled=true,"
+              "backup.enabled=true,recover.generation=1,recover.from=archive,podSecurityContext.runAsUser=null,"
+              "podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null")
+    text = subprocess.check_output([manifests.TOOLS / "helm", "template", "kiwi", CHART, "--set", values], text=True)
+    specs = {item["kind"]: item.get("spec") for item in yaml.safe_load_all(text) if item}
+    assert "PersistentVolumeClaim" not in specs and "10001" not in text and "/backups" not in text
+    for spec, location in [(specs["Deployment"], " s3://b/p/archive"), (specs["Job"], "--from=s3://b/p/archive "),
+                           (specs["CronJob"]["jobTemplate"]["spec"], "prefix=s3://b/p/backup/kiwi-backup")]:
+        pod = spec["template"]["spec"]
+        (container,) = pod["containers"]
+        mounts = {mount["mountPath"]: mount["name"] for mount in container["volumeMounts"]}
+        assert location in container["command"][-1] and {"/tmp", "/etc/kiwi/s3"} <= set(mounts)
+        assert sorted(mounts.values()) == sorted(volume["name"] for volume in pod["volumes"])
+        assert {"name": "AWS_CA_BUNDLE", "value": "/etc/kiwi/s3/ca.crt"} in container["env"]
+
+
+@soak
 @pytest.mark.parametrize("name, values", [
+    ("bucket", "s3.url=s3://bucket/kiwi,s3.existingSecret=aws,s3.region=eu-west-1,backup.enabled=true"),
     ("tls", "tls.existingSecret=tls,backup.enabled=true,serviceMonitor.enabled=true"),
     ("secrets", "existingSecret=own,backup.enabled=true,backup.existingClaim=own,serviceMonitor.enabled=true,"
                 "recover.generation=4,recover.from=backup"),

@@ -65,6 +65,22 @@ tolerations: []
 priorityClassName: ""
 podAnnotations: {}
 
+# The security contexts of all pods and of their containers. OpenShift assigns the user and the group itself, so set
+# runAsUser, runAsGroup and fsGroup to null there.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
 # The memory limit sets maxmemory, unless config.maxmemory does: 2Gi holds 1190 MB of data. Kubernetes requests as much
 # memory as the limit.
 resources:
@@ -78,10 +94,24 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# Keeps the backups under URL/backup and the archive under URL/archive, instead of in claims. backup.size and
+# archive.size then give the size of a temporary volume, which must hold one backup of all shards.
+s3:
+  # Such as s3://bucket/prefix. Empty: no bucket.
+  url: ""
+  # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or with an AWS credentials file in the key
+  # "credentials". Only the file can change without a restart.
+  existingSecret: ""
+  region: ""
+  # Empty: Amazon S3.
+  endpoint: ""
+  # The key in that Secret that holds the endpoint's CA. Empty: the public CAs.
+  caKey: ""
+
 backup:
   enabled: false
   schedule: "0 3 * * *"
-  # After a successful backup, the job deletes all but this many.
+  # After a successful backup, the job deletes all but this many. In a bucket, it deletes none.
   keep: 7
   timeoutSeconds: 21600
   size: 50Gi
@@ -109,7 +139,7 @@ recover:
   shard: 0
   # survivors, backup, archive or empty.
   from: survivors
-  # A file or folder in the claim of the backups or the archive. Empty: the newest backup, or the archives of all shards.
+  # A file or folder among the backups or in the archive. Empty: the newest backup, or the archives of all shards.
   backup: ""
   # Further arguments, such as --from-node=2 or --until-index=5120:0.
   args: []

@@ -29,18 +29,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: server{{ include "kiwi.shardSuffix" . }}
 {{- end }}
 
-{{/* These fields of a pod satisfy the Pod Security Standard "restricted". */}}
+{{/* With the default values, these fields of a pod satisfy the Pod Security Standard "restricted". */}}
 {{- define "kiwi.podBasics" -}}
 # The variables of a Service named kiwi would look like options of the server.
 enableServiceLinks: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -61,10 +55,7 @@ tolerations:
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end }}
 
 {{- define "kiwi.secretMounts" -}}
@@ -88,11 +79,12 @@ resources:
     storage: {{ .size }}
 {{- end }}
 
-{{/* Renders the claim of the backups or of the archive, unless the values name one. The argument is (list root name). */}}
+{{/* Renders the claim of the backups or of the archive, unless the values name a claim or a bucket. The argument is
+(list root name). */}}
 {{- define "kiwi.keptClaim" -}}
 {{- $root := first . }}
 {{- $values := get $root.Values (last .) }}
-{{- if not $values.existingClaim }}
+{{- if not (or $values.existingClaim $root.Values.s3.url) }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

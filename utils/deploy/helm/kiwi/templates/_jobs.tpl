@@ -14,15 +14,41 @@ kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 {{ include "kiwi.loginFla
 {{ if .Values.encryption.existingSecret }} --key-file=/etc/kiwi/encryption/keys{{ end }}
 {{- end }}
 
+{{/* Prints the folder or the URL that holds the backups or the archive. The argument is (list root name). */}}
+{{- define "kiwi.location" -}}
+{{ with (first .).Values.s3.url }}{{ trimSuffix "/" . }}/{{ last $ }}{{ else }}/backups{{ end }}
+{{- end }}
+
+{{/* Prints the variables with which kiwi-ctl reaches the bucket. The argument is the value s3. */}}
+{{- define "kiwi.bucketEnv" -}}
+- {name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/kiwi/s3/credentials}
+{{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+- name: {{ . }}
+  valueFrom:
+    secretKeyRef: {name: {{ required "s3.url needs s3.existingSecret" $.existingSecret | quote }}, key: {{ . }}, optional: true}
+{{- end }}
+{{- with .region }}
+- {name: AWS_REGION, value: {{ quote . }}}
+{{- end }}
+{{- with .endpoint }}
+- {name: AWS_ENDPOINT_URL, value: {{ quote . }}}
+{{- end }}
+{{- with .caKey }}
+- {name: AWS_CA_BUNDLE, value: /etc/kiwi/s3/{{ . }}}
+{{- end }}
+{{- end }}
+
 {{/* Renders a pod that runs a shell script. The argument has the fields root, name and script, and may have:
   resources, env  those of the container;
-  claim           "backup" or "archive": the pod gets that claim in /backups, and the master keys;
+  claim           "backup" or "archive": the pod gets that claim in /backups, and the master keys. With a bucket,
+                  it gets the credentials instead, and a temporary volume of the claim's size;
   record          the name of a Secret that may not exist yet. The pod gets it, the credentials of a node, and the
                   service account that may create it. It cannot write to the claim.
 Only a pod with a record gets an emptyDir, because kubectl drain refuses to evict such pods. */}}
 {{- define "kiwi.jobPod" -}}
 {{- $values := .root.Values -}}
 {{- $release := include "kiwi.name" .root -}}
+{{- $bucket := and .claim $values.s3.url -}}
 {{- $keys := and .claim $values.encryption.existingSecret -}}
 metadata:
   labels:
@@ -35,7 +61,7 @@ spec:
   {{- end }}
   {{- include "kiwi.podBasics" .root | nindent 2 }}
   restartPolicy: {{ ternary "Always" "Never" (eq .name "archive") }}
-  {{- if and .record (eq (toString .claim) "archive") $values.archive.enabled }}
+  {{- if and .record (eq (toString .claim) "archive") $values.archive.enabled (not $bucket) }}
   # The claim can be mounted on one machine only.
   affinity:
     podAffinity:
@@ -54,7 +80,9 @@ spec:
         - -ec
         - |
           {{- .script | nindent 10 }}
-      {{- with .env }}
+      {{- $env := .env | default list }}
+      {{- if $bucket }}{{ $env = concat $env (include "kiwi.bucketEnv" $values.s3 | fromYamlArray) }}{{ end }}
+      {{- with $env }}
       env: {{ toJson . }}
       {{- end }}
       resources:
@@ -64,11 +92,15 @@ spec:
         {{- if $values.tls.existingSecret }}
         - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
         {{- end }}
-        {{- if .record }}
+        {{- if or .record $bucket }}
         - {name: scratch, mountPath: /tmp}
+        {{- end }}
+        {{- if .record }}
         - {name: record, mountPath: /etc/kiwi/record, readOnly: true}
         {{- end }}
-        {{- if .claim }}
+        {{- if $bucket }}
+        - {name: s3, mountPath: /etc/kiwi/s3, readOnly: true}
+        {{- else if .claim }}
         - {name: backups, mountPath: /backups, readOnly: {{ not (empty .record) }}}
         {{- end }}
         {{- if $keys }}
@@ -100,10 +132,20 @@ spec:
     - name: record
       secret: {secretName: {{ . }}, defaultMode: 0440, optional: true}
     {{- end }}
-    {{- with .claim }}
+    {{- if $bucket }}
+    - name: s3
+      secret: {secretName: {{ $values.s3.existingSecret }}, defaultMode: 0440}
+    {{- if not .record }}
+    - name: scratch
+      ephemeral:
+        volumeClaimTemplate:
+          spec:
+            {{- include "kiwi.claimSpec" (get $values .claim) | nindent 12 }}
+    {{- end }}
+    {{- else if .claim }}
     - name: backups
       persistentVolumeClaim:
-        claimName: {{ (get $values .).existingClaim | default (printf "%s-%s" $release .) }}
+        claimName: {{ (get $values .claim).existingClaim | default (printf "%s-%s" $release .claim) }}
     {{- end }}
     {{- with $keys }}
     - name: encryption
@@ -112,13 +154,16 @@ spec:
 {{- end }}
 
 {{/* The script prunes by count. By age, the first backup after a long outage would delete all others. A backup of
-shards is a folder. */}}
+shards is a folder. In a bucket, a lifecycle rule does the pruning. */}}
 {{- define "kiwi.backupScript" -}}
-cd /backups
-prefix={{ include "kiwi.name" . }}-backup
-find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
+prefix={{ include "kiwi.location" (list . "backup") }}/{{ include "kiwi.name" . }}-backup
+{{- if not .Values.s3.url }}
+find /backups -maxdepth 1 -path "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
+{{- end }}
 {{ include "kiwi.ctl" . }} backup{{ include "kiwi.keyFlag" . }} "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
+{{- if not .Values.s3.url }}
 ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -vr
+{{- end }}
 {{- end }}
 
 {{/* One archiver follows all shards. The script names at most three pods of the first shard, so that scaling does not
@@ -127,7 +172,7 @@ change it. */}}
 {{- $shard := set (pick . "Values" "Release") "Ordinal" 1 -}}
 exec kiwi-ctl {{ include "kiwi.loginFlags" . }}
 {{- range until (min 3 .Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
-  archive{{ include "kiwi.keyFlag" . }}{{ range .Values.archive.args }} {{ squote . }}{{ end }} /backups
+  archive{{ include "kiwi.keyFlag" . }}{{ range .Values.archive.args }} {{ squote . }}{{ end }} {{ include "kiwi.location" (list . "archive") }}
 {{- end }}
 
 {{/* Names the Secret by which the setup job knows that the bootstrap, or the recovery, has happened. The name must stay
@@ -193,12 +238,12 @@ for pod in $(for ordinal in $(seq {{ max 1 .Values.shards }}); do pods "$ordinal
   done
 done
 {{- if eq $recover.from "backup" }}
-backup={{ with $recover.backup }}/backups/{{ . }}{{ else }}$(ls -td /backups/{{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
+backup={{ with $recover.backup }}{{ include "kiwi.location" (list $ "backup") }}/{{ . }}{{ else }}$(ls -td /backups/{{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
 {{- end }}
 ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{- with $recover.shard }} --shard={{ int . }}{{ end }}
 {{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ include "kiwi.keyFlag" . }}{{ end }}
-{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }} --from=/backups{{ with $recover.backup }}/{{ . }}{{ end }}
+{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }} --from={{ include "kiwi.location" (list . "archive") }}{{ with $recover.backup }}/{{ . }}{{ end }}
 {{- end }}
 {{- if eq $recover.from "empty" }} --empty{{ end }}
 {{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }

@@ -10,8 +10,11 @@
 {{- $job := dict "root" . "name" "setup" "script" (include "kiwi.setupScript" .) "record" (include "kiwi.recordName" .) "resources" $recover.resources }}
 {{- if $fromClaim }}
 {{- $source := get .Values $recover.from }}
-{{- if not (or $source.enabled $source.existingClaim) }}
-{{- fail (printf "recover.from=%[1]s needs %[1]s.enabled or %[1]s.existingClaim" $recover.from) }}
+{{- if not (or $source.enabled $source.existingClaim .Values.s3.url) }}
+{{- fail (printf "recover.from=%[1]s needs %[1]s.enabled, %[1]s.existingClaim or s3.url" $recover.from) }}
+{{- end }}
+{{- if and .Values.s3.url (eq $recover.from "backup") (not $recover.backup) }}
+{{- fail "with s3.url, set recover.backup to the name of the backup" }}
 {{- end }}
 {{- $job = set $job "claim" $recover.from }}
 {{- end }}
