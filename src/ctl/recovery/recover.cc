@@ -151,9 +151,10 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   if (!options.from.empty()) KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
   KIWI_ASSIGN_OR_RETURN(const auto paths, ExpandBackupFolders(options.from, options.keys));
   Sources sources(&options);
+  sources.whole_ = paths != options.from;  // A backup of all shards has been expanded.
   for (const std::string& from : options.from) {
     KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(from));
-    sources.whole_ |= archives.size() > 1 || IsBackupFolder(from);
+    sources.whole_ |= archives.size() > 1;
   }
   if (options.empty || !paths.empty()) {
     KIWI_ASSIGN_OR_RETURN(sources.scratch_, ScratchDir::Create());
