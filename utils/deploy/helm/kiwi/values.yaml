@@ -118,6 +118,7 @@ backup:
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
   existingClaim: ""
+  # To verify a backup, this job and the archiver need as much memory as the largest key.
   resources: {}
 
 # Runs `kiwi-ctl archive`, which keeps backups and all later writes, so that any moment can be restored.
