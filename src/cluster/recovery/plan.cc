@@ -142,7 +142,9 @@ Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::N
                           identity::PlanRecovery(request, group.nodes, entropy));
     KIWI_ASSIGN_OR_RETURN(const ShardStart start,
                           PlanStart(nodes, cluster, context, request.source, plan));
-    if (plan.initial_members.front().view->disk != identity::Disk::kIntact ||
+    // If another shard lists a later generation, these disks are an older copy.
+    const identity::NodeView& donor = *plan.initial_members.front().view;
+    if (donor.disk != identity::Disk::kIntact || donor.membership.generation != plan.ended ||
         !start.slots.held.Contains(start.slots.owned))
       return needs_operator;
     identity::JobPart& part = job.parts.emplace_back(identity::MakePart(request, plan));
