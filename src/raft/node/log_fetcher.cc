@@ -8,8 +8,9 @@ namespace kiwi::raft {
 namespace {
 
 // Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs
-// smaller ones itself.
-constexpr uint64_t kLongRead = 2 << 20;
+// smaller ones itself. This must be well below CoreOptions::max_message_bytes. Otherwise the leader
+// would read a lagging follower's whole window, one append at a time, under the core's lock.
+constexpr uint64_t kLongRead = 256 << 10;
 // A background read returns at most this many bytes, or one entry. That is a fraction of what the
 // core lets the applier hold, so the core asks for the next entries while these are being applied.
 constexpr uint64_t kFetchBytesMax = 2 << 20;
