@@ -91,6 +91,12 @@ std::string CalledAsShard(uint32_t shard) {
   return "another cluster calls this node as a member of its shard " + std::to_string(shard);
 }
 
+// Returns true if the disk became a member at the address that it has now.
+bool JoinedHere(const LocalNode& local, const NodeView& self) {
+  const std::optional<JoinToken> token = local.engine->disk().identity().token;
+  return token && identity::FindMember(token->membership, AddressOf(self.self)) != nullptr;
+}
+
 // Returns nullopt if a command holds a stripe. Never blocks.
 std::optional<bool> HasNoKeys(keyspace::Keyspace& keyspace) {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
@@ -226,7 +232,7 @@ void IdentityService::UpdateGate(const NodeView& self) {
   const int64_t now_ns = local_.clock->MonotonicNs();
   // The call would have prevented the bootstrap if it had come earlier. An empty cluster loses
   // nothing by waiting, and must not become a second owner of the caller's slots.
-  if (now.state == State::kServing && now_ns < called_until_ns_ &&
+  if (now.state == State::kServing && now_ns < called_until_ns_ && JoinedHere(local_, self) &&
       HasNoKeys(local_.engine->keyspace()).value_or(logged_.state == State::kWaiting)) {
     now = {State::kWaiting,
            CalledAsShard(called_as_) +
