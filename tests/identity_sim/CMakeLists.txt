@@ -26,3 +26,4 @@ identity_sim_trace(old_copy_crashes shards 1 cut:1 power-cut:1:1 snapshot heal p
 identity_sim_trace(slot_passes_through nine 1 move:-1:0:2:7 snapshot move:-1:0:3:8 cut:5 put-back:-3)
 identity_sim_trace(sole_voter_follows grown 1 put-back:0)
 identity_sim_trace(sole_voter_stops grown 1 cut:0 put-back:0 heal)
+identity_sim_trace(damage_after_plan files 1 power-cut:-1:1:0:1 power-cut)

@@ -34,6 +34,10 @@ Job Distort(Job job, size_t* index) {
     *index = 0;
   }
   if (Planted(Mutant::kJobLosesMore)) job.parts[*index].lost_with = {1, 2, 3};
+  // A runner checks the disks again, which would hide these bugs of the planner.
+  if (Planted(Mutant::kDamagePassesForCrash) || Planted(Mutant::kCopyRecoversItself) ||
+      Planted(Mutant::kOldCopyRecoversItself) || Planted(Mutant::kSilentVoterIgnored))
+    job.automatic = false;
   return job;
 }
 

@@ -290,9 +290,7 @@ void NotePlan(State& state, const JobContext& context, size_t index, const Recov
                     !HasSameDisk(state, context, context.job.parts[index].nodes.front()),
                 "5: a runner makes two records for one generation");
   generation.job = &context;
-  const auto is_same = [&](const Address& node) { return HasSameDisk(state, context, node); };
-  if (context.job.automatic && std::ranges::all_of(context.job.parts[index].nodes, is_same))
-    generation.synced_kept_up_to = plan.ended;
+  if (context.job.automatic) generation.synced_kept_up_to = plan.ended;
   if (request.source == Source::kNothing) return;
   generation.promised = promised & ~WritesIn(state, context.saved);
   if (request.source == Source::kFile) {

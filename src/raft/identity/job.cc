@@ -85,6 +85,39 @@ Status PassRecordOn(Nodes& nodes, std::span<const Surveyed> surveyed, const Join
   return missing;
 }
 
+// Returns true if the nodes belong to one generation, and each of its voters answers at its stored
+// address with its own disk, which has lost at most unsynced writes.
+bool VotersAreIntact(std::span<const Surveyed> nodes) {
+  const raft::Membership* group = nullptr;
+  for (const Surveyed& node : nodes) {
+    if (!node.view || node.view->uninitialized()) continue;
+    const raft::Membership& known = node.view->membership;
+    if (group != nullptr && group->generation != known.generation) return false;
+    if (group == nullptr || known.index > group->index) group = &known;
+  }
+  if (group == nullptr || group->voters.empty()) return false;
+  const auto is_intact = [&](raft::NodeId id) {
+    const raft::Member* const member = group->Find(id);
+    return member != nullptr && std::ranges::any_of(nodes, [member](const Surveyed& node) {
+             return node.view && AddressOf(node.view->self) == AddressOf(*member) &&
+                    node.view->self.disk_id == member->disk_id && !node.view->removed &&
+                    node.view->disk == Disk::kIntact &&
+                    (!node.view->maybe_short || node.view->lost_unsynced);
+           });
+  };
+  return std::ranges::all_of(group->voters, is_intact) &&
+         std::ranges::all_of(group->voters_outgoing, is_intact);
+}
+
+// Checks the final plan of an automatic job. RecoveryPlan::lost_with cannot show later damage,
+// because it already lists every node that has crashed.
+Status CheckOnlyUnsyncedLost(const RecoveryPlan& plan) {
+  if (VotersAreIntact(plan.initial_members) &&
+      plan.initial_members.front().view->membership.generation == plan.ended)
+    return {};
+  return {StatusCode::kFailedPrecondition, "a voter may have lost more than unsynced writes"};
+}
+
 }  // namespace
 
 std::optional<size_t> Job::PartOf(const Address& address) const {
@@ -172,37 +205,25 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
                                .record = {.membership = part.fence.successor},
                                .initial_members = std::move(surveyed),
                                .lost_with = part.lost_with};
+  const auto check_and_prepare = [&](RecoveryPlan& frozen) -> Status {
+    if (job.automatic) KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
+    return prepare(frozen);
+  };
   KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan,
-                        Recover(nodes, part.request, agreed, entropy, prepare));
+                        Recover(nodes, part.request, agreed, entropy, check_and_prepare));
   return WaitsFor(plan.record.reservations.front().address.ToString() + " loads the data");
 }
 
 bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
-  const NodeView* newest = nullptr;
   bool crashed = false;
   for (const Surveyed& node : nodes) {
     if (!node.view || node.view->uninitialized()) continue;
     const NodeView& view = *node.view;
     if (view.leader != raft::kNoNode || view.fenced_by != 0 || view.diverged || view.distrusted)
       return false;
-    if (newest != nullptr && newest->membership.generation != view.membership.generation)
-      return false;
-    if (newest == nullptr || view.membership.index > newest->membership.index) newest = &view;
     crashed = crashed || view.lost_unsynced;
   }
-  if (!crashed || CanContinue(nodes, {})) return false;
-  const raft::Membership& group = newest->membership;
-  const auto is_intact = [&](raft::NodeId id) {
-    const raft::Member* const member = group.Find(id);
-    return member != nullptr && std::ranges::any_of(nodes, [member](const Surveyed& node) {
-             return node.view && AddressOf(node.view->self) == AddressOf(*member) &&
-                    node.view->self.disk_id == member->disk_id && !node.view->removed &&
-                    node.view->disk == Disk::kIntact &&
-                    (!node.view->maybe_short || node.view->lost_unsynced);
-           });
-  };
-  return std::ranges::all_of(group.voters, is_intact) &&
-         std::ranges::all_of(group.voters_outgoing, is_intact);
+  return crashed && !CanContinue(nodes, {}) && VotersAreIntact(nodes);
 }
 
 bool PlansAutomatically(const NodeView& self) {
