@@ -151,7 +151,8 @@ void JobService::Drop(const std::shared_ptr<const Stored>& stored, const identit
       stored->job.parts, [&self](const auto& part) { return identity::HasBegun(part, self); });
   KIWI_LOG(kInfo, "the recovery job is over job=\"{}\" finished={}", stored->job.title, finished);
   MutexLock lock(mu_);
-  if (finished && stored->job.automatic) recovered_ns_ = local_.clock->MonotonicNs();
+  if (finished && stored->job.automatic && identity::IsInService(self))
+    recovered_ns_ = local_.clock->MonotonicNs();
 }
 
 // --- Reports ---

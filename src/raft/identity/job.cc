@@ -169,7 +169,9 @@ bool IsOver(const NodeView& self, const Job& job, bool part_finished) {
   const std::optional<size_t> index = job.PartOf(AddressOf(self.self));
   if (!index || IsSuperseded(job.parts[*index], self)) return true;
   const JobPart& part = job.parts[*index];
-  return HasBegun(part, self) && IsInService(self) &&
+  // After a crash or damage in the new generation, the node may never get a leader. Its job would
+  // then hide the advice to recover, and prevent an automatic recovery.
+  return HasBegun(part, self) && (IsInService(self) || self.maybe_short) &&
          (part_finished || part.nodes.front() != AddressOf(self.self));
 }
 
