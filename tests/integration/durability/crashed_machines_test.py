@@ -1,5 +1,6 @@
 """A node whose machine lost unsynced data does not vote until it has caught up or the cluster is recovered."""
 import contextlib
+import os
 import shutil
 import time
 
@@ -10,7 +11,7 @@ from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import lose_log_summary
 from testing.resp import encode, ok
 from testing.server import FAULTS
-from testing.shards import await_state
+from testing.shards import await_state, start_uninitialized
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed(writes=False)
@@ -119,6 +120,47 @@ def test_the_nodes_recover_by_themselves_once_all_machines_are_back(cluster):
     for node in nodes:
         node.start(wait=False)
     assert cluster.wait_serving().ask("GET", "kept") == b"yes", "the cluster needs no second recovery"
+
+
+@pytest.mark.slow
+def test_an_automatic_recovery_yields_to_one_that_an_operator_has_made_elsewhere(cluster, tmp_path):
+    succeeded(ctl("backup", tmp_path / "backup", node=cluster.leader()))
+    sync_a_key_and_cut_the_power(cluster)
+    successor = cluster.new_node()
+    start_uninitialized([successor])
+    recover([successor], "--from", tmp_path / "backup")
+    wait_until("the successor serves", lambda: successor.ask("SET", "elsewhere", "yes") == "OK")
+    successor.stop()
+    for node in cluster.servers:
+        crash_machine(node, "two")
+    for node in cluster.servers:
+        wait_condition(node, "recovered-after-power-cut")
+    successor.start(wait=False)
+    for node in cluster.servers:
+        await_state(node, "fenced")
+    wait_until("the successor serves again", lambda: successor.ask("GET", "elsewhere") == b"yes")
+
+
+@pytest.mark.slow
+def test_a_power_cut_during_the_copying_ends_the_job(start_cluster):
+    cluster = start_cluster({**LAX, "raft.snapshot-bytes-per-second": "64kb"})
+    nodes = cluster.servers
+    ok(cluster.leader().command("SET", "ballast", os.urandom(2_000_000)))
+    sync_a_key_and_cut_the_power(cluster)
+    for node in nodes:
+        crash_machine(node, "two")
+    wait_until("all have begun the generation", lambda: all(node.status().get("generation") == 2 for node in nodes))
+    wait_until("two nodes copy the data", lambda: sum("recovering" in node.conditions() for node in nodes) >= 2)
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        del node.args["raft.snapshot-bytes-per-second"]
+        crash_machine(node, "three")
+    for node in nodes:
+        wait_until("the node drops the job", lambda n=node: not (n.folder / "recovery-job").exists())
+        wait_condition(node, "no-quorum")
+    recover(nodes)
+    assert cluster.wait_serving().ask("GET", "kept") == b"yes"
 
 
 @pytest.mark.slow

@@ -176,3 +176,27 @@ def test_all_shards_recover_by_themselves_after_a_power_cut(start_shards):
     for node in shards.servers:
         wait_condition(node, "recovered-after-power-cut")
         assert node.status()["generation"] == 2
+
+
+@pytest.mark.slow
+def test_disks_of_an_ended_generation_do_not_recover_by_themselves(start_shards, tmp_path):
+    """A copy of a running node's disk looks as if its machine had crashed."""
+    shards = start_shards(1, 1, args={**FAULTS, "raft.fsync": "everysec", "fault.file-layer": "no"})
+    nodes = shards.add_shard(shards.new_cluster(3)).servers
+    shards.migrate(0, 1, 8192, 16383)
+    for node in nodes:
+        node.kill()
+        shutil.copytree(node.folder, tmp_path / f"copy{node.id}")
+        node.start(wait=False)
+        shards.clusters[1].wait_serving()
+    recover(nodes, "--shard", 2, "--from-node", shards.leader(1).id)
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        shutil.rmtree(node.folder)
+        shutil.copytree(tmp_path / f"copy{node.id}", node.folder)
+        node.args["fault.boot-id"] = "after the copy"
+        node.start(wait=False)
+    wait_until("all answer", lambda: all(node.status() for node in nodes))
+    time.sleep(5)  # Twice as long as the nodes wait before they recover.
+    assert [node.status().get("generation") for node in nodes] == [1, 1, 1]
