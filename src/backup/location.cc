@@ -46,10 +46,12 @@ class ObjectReader final : public storage::FileReader {
     MutexLock lock(mu_);
     for (uint64_t at = begin - begin % kDownloadBytes; at < end; at += kDownloadBytes) {
       if (fetched_.contains(at)) continue;
-      KIWI_ASSIGN_OR_RETURN(const s3::Download chunk, s3::Get(url_, at, kDownloadBytes));
-      if (chunk.etag != first_.etag || chunk.object_bytes != size())
-        return Status(StatusCode::kNetwork, url_ + " was replaced during the download");
-      if (const Status stored = Store(at, chunk.bytes); !stored.ok()) {
+      const Result<s3::Download> chunk = s3::Get(url_, at, kDownloadBytes);
+      // Never pass on kNotFound, which a replay would take for the end of the archive.
+      if (!chunk.ok() && chunk.status().code() != StatusCode::kNotFound) return chunk.status();
+      if (!chunk.ok() || chunk->etag != first_.etag || chunk->object_bytes != size())
+        return Status(StatusCode::kNetwork, url_ + " was deleted or replaced during the download");
+      if (const Status stored = Store(at, chunk->bytes); !stored.ok()) {
         return Status(StatusCode::kNoSpace,
                       std::string(stored.message()) + " (set TMPDIR to another directory)");
       }

@@ -206,6 +206,19 @@ def test_a_damaged_or_unreachable_archive_restores_nothing(node, store):
     assert node.command("GET", "later") == b"1"
 
 
+def test_a_log_that_is_deleted_during_its_download_is_not_the_end_of_the_archive(node, store):
+    catch_up(node)
+    for i in range(4):  # Enough for a merged object, which has several chunks.
+        ok(node.command("SET", f"large{i}", os.urandom(LARGE_BYTES)))
+    catch_up(node)
+
+    def delete_after_first_chunk(request):
+        if "/log-" in request.key and not request.headers["range"].startswith("bytes=0-"):
+            raise Refusal(404, "NoSuchKey")
+    store.before = delete_after_first_chunk
+    assert "during the download" in refusal(try_recover([node], "--yes", "--from", ARCHIVE))
+
+
 def test_the_archiver_outlasts_an_outage_and_a_change_of_credentials(node, store, monkeypatch, tmp_path):
     file = tmp_path / "credentials"
     file.write_text(f"[other]\naws_access_key_id=X\n[kiwi]\naws_access_key_id={KEY_ID}\naws_secret_access_key={SECRET}")
