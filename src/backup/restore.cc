@@ -67,9 +67,9 @@ Result<std::vector<raft::PoisonSkip>> FindSkippedPoison(const Reader& archive,
 }
 
 // Fails if the backup contains the effects of a poison record that an operator skipped after the
-// backup was taken.
-Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
-  KIWI_ASSIGN_OR_RETURN(const auto skipped, FindSkippedPoison(archive, backup.index));
+// backup was taken. `skipped` is the result of FindSkippedPoison for this backup.
+Status CheckFreeOfPoison(const Reader& archive, const Backup& backup,
+                         const std::vector<raft::PoisonSkip>& skipped) {
   for (const raft::PoisonSkip& skip : skipped) {
     if (skip.position.index > backup.index) continue;
     return {StatusCode::kCorruption,
@@ -180,19 +180,18 @@ class Replayer {
   bool reached_ = false;
 };
 
-// Calls `take` with the path of the newest backup before the target. If that backup is unreadable
+// Calls `take` with the newest backup before the target. If that backup is unreadable
 // or `take` fails, logs a warning and tries the next older backup. If all of them fail, returns the
 // first error.
 Status ChooseBackup(const Reader& archive, const Target& target,
-                    FunctionRef<Status(const std::string& path)> take) {
+                    FunctionRef<Status(const Backup&)> take) {
   Status first_error;
   const std::vector<Backup>& backups = archive.manifest().backups;
   for (auto backup = backups.rbegin(); backup != backups.rend(); ++backup) {
     if (target.position && backup->index >= target.position->index) continue;
     const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
-    Status status = host.ok() ? CheckFreeOfPoison(archive, *backup) : host.status();
-    if (status.ok()) status = take(archive.PathOf(*backup));
+    Status status = host.ok() ? take(*backup) : host.status();
     if (status.ok() || DownloadFailed(status)) return status;
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
     if (first_error.ok()) first_error = status;
@@ -261,13 +260,17 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
                 "with kiwi-ctl recover"};
   }
   KIWI_ASSIGN_OR_RETURN(const Reader reader, Reader::Open(source.path, keys));
-  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source.until, [&](const std::string& path) {
+  std::vector<raft::PoisonSkip> skipped;
+  const auto load = [&](const Backup& backup) -> Status {
+    KIWI_ASSIGN_OR_RETURN(skipped, FindSkippedPoison(reader, backup.index));
+    KIWI_RETURN_IF_ERROR(CheckFreeOfPoison(reader, backup, skipped));
+    const std::string path = reader.PathOf(backup);
     return LoadBackup(path, keys, feature_level).WithContext(path);
-  }));
+  };
+  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source.until, load));
   KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", source.path, host_.meta.index);
   const std::unique_ptr<storage::Files> unused = storage::OpenMemoryFiles();
   keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
-  KIWI_ASSIGN_OR_RETURN(const auto skipped, FindSkippedPoison(reader, host_.meta.index));
   KIWI_RETURN_IF_ERROR(
       Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_)
           .Run(skipped));
