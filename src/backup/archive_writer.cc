@@ -31,9 +31,21 @@ bool Continues(const FrameHead& head, const Manifest& manifest) {
           head.previous_fingerprint == manifest.last_fingerprint);
 }
 
+// Refuses the locations that a file system or a bucket would accept, but nobody can have meant.
+Status CheckArchiveLocation(const std::string& dir) {
+  if (!InBucket(dir) && dir.substr(0, dir.find('/')).ends_with(':'))
+    return {StatusCode::kInvalidArgument, dir + ": expected a directory or s3://bucket/prefix"};
+  // Objects below the name of a backup would hide that backup.
+  KIWI_ASSIGN_OR_RETURN(const Kind kind, KindOf(dir));
+  if (InBucket(dir) && kind == Kind::kFile)
+    return {StatusCode::kInvalidArgument, dir + " exists already, and is no archive"};
+  return {};
+}
+
 }  // namespace
 
 Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
+  KIWI_RETURN_IF_ERROR(CheckArchiveLocation(dir));
   std::unique_ptr<Writer> writer(new Writer(dir));
   if (!InBucket(dir)) {
     KIWI_ASSIGN_OR_RETURN(writer->files_, storage::OpenFiles(dir, nullptr));

@@ -100,6 +100,7 @@ def test_an_encrypted_backup_is_uploaded_in_parts_and_restored(start_node, store
     (stored,) = store.objects.values()
     assert store.keys() == ["a b+c&ü/monday"] and large[1000:1032] not in stored
     assert "exists already" in refusal(ctl("backup", BACKUP, node=node))
+    assert "exists already" in refusal(ctl("archive", BACKUP, "--once", node=node))
     assert "keys=1" in succeeded(ctl("check", BACKUP, "--key-file", keys[KEY_FILE]))
     expected = digest(node)
     assert restored_digest(BACKUP, keys) == expected
@@ -142,6 +143,9 @@ def test_wrong_settings_are_named(node, store, monkeypatch, tmp_path):
     assert "NoSuchBucket" in refusal(ctl("backup", "s3://other/name", node=node))
     assert "name the backup" in refusal(ctl("backup", URL, node=node))
     assert "No such file" in refusal(ctl("check", BACKUP))
+    monkeypatch.chdir(tmp_path)
+    for mistyped in ("gs://bucket/archive", "s3:/bucket/archive"):
+        assert "expected a directory" in refusal(ctl("archive", mistyped, "--once", node=node))
     assert not store.objects
 
 
