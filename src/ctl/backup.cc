@@ -418,28 +418,35 @@ bool MayBeUnfinishedBackup(const std::string& path) {
          });
 }
 
-// Removes the shards' files of an interrupted upload. Fails if anything else is at `url`.
+// The object that marks a prefix as an unfinished backup, which a later run may clear.
+constexpr char kUploadMark[] = "/shards.partial";
+
+// Removes the shards' files of an interrupted upload. Fails if `url` is in use for anything else.
 Status ClearUnfinishedUpload(const std::string& url) {
   KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(url));
+  if (kind == backup::Kind::kNothing) return {};
+  KIWI_ASSIGN_OR_RETURN(const bool begun, backup::s3::Exists(url + kUploadMark));
+  KIWI_ASSIGN_OR_RETURN(const bool finished, backup::s3::Exists(url + kFolderManifest));
+  if (!begun || finished) return {StatusCode::kInvalidArgument, url + " exists already"};
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, backup::ListFolder(url));
-  bool unfinished = kind != backup::Kind::kFile;
-  for (size_t i = 0; unfinished && i < names.size(); ++i) {
-    KIWI_ASSIGN_OR_RETURN(const backup::Kind inner, backup::KindOf(url + "/" + names[i]));
-    unfinished = names[i].starts_with(kShardFilePrefix) && inner == backup::Kind::kFile;
+  for (const std::string& name : names) {
+    if (name.starts_with(kShardFilePrefix))
+      KIWI_RETURN_IF_ERROR(backup::s3::Delete(url + "/" + name));
   }
-  if (!unfinished) return {StatusCode::kInvalidArgument, url + " exists already"};
-  for (const std::string& name : names) KIWI_RETURN_IF_ERROR(backup::s3::Delete(url + "/" + name));
   return {};
 }
 
 // The manifest goes last, because it marks the backup as complete.
 Status UploadBackupFolder(const std::string& folder, const std::string& url) {
+  KIWI_RETURN_IF_ERROR(backup::s3::Put(url + kUploadMark, kFolderHeading).status());
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(folder));
   for (const std::string& name : names) {
     if (name.starts_with(kShardFilePrefix))
       KIWI_RETURN_IF_ERROR(UploadBackupFile(folder + "/" + name, url + "/" + name));
   }
-  return UploadBackupFile(folder + kFolderManifest, url + kFolderManifest);
+  KIWI_RETURN_IF_ERROR(UploadBackupFile(folder + kFolderManifest, url + kFolderManifest));
+  (void)backup::s3::Delete(url + kUploadMark);  // The mark has no effect beside the manifest.
+  return {};
 }
 
 Status FetchFolderToBucket(const ClusterClientOptions& options, const std::string& url,

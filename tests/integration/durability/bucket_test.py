@@ -154,6 +154,8 @@ def test_a_backup_of_shards_is_complete_only_with_its_manifest(start_shards, sto
     keys = [shards.key_on(0), shards.key_on(1)]
     for key in keys:
         ok(shards.command("SET", key, 1))
+    succeeded(ctl("backup", "--local", f"{URL}/by-hand/shard-1", node=shards.leader(0)))
+    assert "exists already" in refusal(ctl("backup", f"{URL}/by-hand", node=shards.leader(0)))
     store.before = refusing("PUT", "/shards$")
     assert "cannot upload" in refusal(ctl("backup", BACKUP, node=shards.leader(0)))
     assert "shards is missing" in refusal(ctl("check", BACKUP))
