@@ -1,5 +1,6 @@
-// Each shard has an Archiver with its own thread and folder, so a shard that is down delays no
-// other. ClusterArchiver watches the list of shards, and starts and stops these threads.
+// Each shard has an Archiver with its own thread and folder, so a shard that is down, or whose
+// archive is damaged, affects no other. ClusterArchiver watches the list of shards, and starts and
+// stops these threads.
 #include "ctl/archiver.h"
 
 #include <spdlog/fmt/fmt.h>
@@ -13,6 +14,7 @@
 #include <iterator>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -485,8 +487,10 @@ Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const 
     const Result<std::unique_ptr<backup::Writer>> writer = backup::Writer::Open(dir);
     has_worked = has_worked || writer.ok();
     if (writer.ok()) last_error.clear();
-    Status status =
-        writer.ok() ? Archiver(options, shard, writer->get(), clock).Run() : writer.status();
+    // The destructor waits for a running backup, which must not delay the warning.
+    std::optional<Archiver> archiver;
+    if (writer.ok()) archiver.emplace(options, shard, writer->get(), clock);
+    Status status = archiver ? archiver->Run() : writer.status();
     if (status.code() != StatusCode::kNetwork || options.once || !has_worked) return status;
     if (std::exchange(last_error, status.message()) == status.message()) continue;
     PrintEvent(fmt::format("warning: cannot write to {}, trying again: {}", dir, last_error),
@@ -518,26 +522,24 @@ class ClusterArchiver {
       const Status surveyed = Survey();
       if (surveyed.code() != StatusCode::kNetwork) KIWI_RETURN_IF_ERROR(surveyed);
       if (!surveyed.ok()) Warn("cannot begin the archive of a shard, trying again", surveyed);
-      for (auto next = followed_.begin(); next != followed_.end();) {
-        Followed& followed = next->second;
-        if (followed.result.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
-          ++next;
-          continue;
-        }
-        if (!followed.shard->stopped()) return followed.Finish();
-        next = followed_.erase(next);
-      }
+      KIWI_RETURN_IF_ERROR(Supervise());
     }
   }
 
  private:
   static constexpr int64_t kSurveyMs = 1000;
+  static constexpr int64_t kRestartNs = 10'000'000'000;
 
   struct Followed {
     std::unique_ptr<ArchivedShard> shard;
     std::string dir;
+    int64_t restart_ns = 0;      // When the next thread starts, if `result` has been consumed.
     std::future<Status> result;  // Declared last, because the thread uses `shard`.
 
+    bool running() const {
+      return result.valid() &&
+             result.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
+    }
     Status Finish() {
       const Status status = result.get();
       return shard->sharded() ? status.WithContext(shards::ShardName(shard->id())) : status;
@@ -563,6 +565,29 @@ class ClusterArchiver {
         return status.status();
       Warn("cannot fetch entries, trying again", status.status());
     }
+  }
+
+  // Restarts the threads of failed shards after a pause. Returns a shard's error only if no other
+  // shard is being archived.
+  Status Supervise() {
+    std::erase_if(followed_, [](const auto& entry) {
+      return entry.second.shard->stopped() && !entry.second.running();
+    });
+    const bool any_running =
+        std::ranges::any_of(followed_, [](const auto& entry) { return entry.second.running(); });
+    for (auto& [id, followed] : followed_) {
+      if (followed.running() || followed.shard->stopped()) continue;
+      if (!followed.result.valid()) {
+        if (clock_->MonotonicNs() >= followed.restart_ns) Launch(&followed);
+        continue;
+      }
+      Status error = followed.Finish();
+      if (!any_running) return error;
+      followed.restart_ns = clock_->MonotonicNs() + kRestartNs;
+      PrintEvent(fmt::format("warning: a shard is not archived, trying again: {}", error.message()),
+                 {{"event", "shard_failed"}, {"shard", id}, {"error", error.message()}});
+    }
+    return {};
   }
 
   // Lets every shard catch up, even if another one fails.
@@ -626,9 +651,13 @@ class ClusterArchiver {
     followed.shard = std::make_unique<ArchivedShard>(id, std::move(cluster), begun_);
     if (listed_) followed.shard->SetSharded();
     followed.dir = std::move(dir);
-    followed.result = std::async(std::launch::async, ArchiveShard, std::cref(options_),
-                                 followed.shard.get(), followed.dir, clock_);
+    Launch(&followed);
     return {};
+  }
+
+  void Launch(Followed* followed) {
+    followed->result = std::async(std::launch::async, ArchiveShard, std::cref(options_),
+                                  followed->shard.get(), followed->dir, clock_);
   }
 
   // Returns the folder that holds the shard's archive, or else a new one.
@@ -639,7 +668,11 @@ class ClusterArchiver {
     for (const std::string& archive : archives) {
       const auto in_use = [&archive](const auto& entry) { return entry.second.dir == archive; };
       if (std::ranges::any_of(followed_, in_use)) continue;
-      KIWI_ASSIGN_OR_RETURN(const backup::Manifest manifest, backup::ReadManifest(archive));
+      Result<backup::Manifest> read = backup::ReadManifest(archive);
+      // Damage in a subfolder concerns only its shard, whose thread reports it.
+      if (read.status().code() == StatusCode::kCorruption && listed_ && archive != options_.dir)
+        continue;
+      KIWI_ASSIGN_OR_RETURN(const backup::Manifest manifest, std::move(read));
       if (manifest.generation != 0 && std::to_string(manifest.cluster_id) != cluster_id_) {
         return Status(StatusCode::kMismatch,
                       archive + " belongs to another cluster: archive into a new directory");

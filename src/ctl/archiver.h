@@ -24,8 +24,8 @@ struct ArchiverOptions {
 };
 
 // Runs the archiver and prints its progress. Unless `once` is set, it retries after any node or
-// network failure, and returns only if some shard has an error that needs an operator. The process
-// may be killed at any moment.
+// network failure, and returns only if errors that need an operator have stopped all shards. The
+// process may be killed at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -85,6 +85,28 @@ def test_keys_return_from_a_backup_of_shards_after_their_slots_have_moved(start_
     assert contents(shards) == KEYS
 
 
+def test_a_damaged_archive_of_one_shard_does_not_stop_the_others(start_shards, archive, tmp_path):
+    shards = start_shards(2)
+    catch_up(shards, archive)
+    for manifest in archive.glob("shard-2/manifest*"):
+        manifest.write_bytes(b"junk")
+    assert "shard 2" in refusal(ctl("archive", archive, "--once", node=shards.servers[0]))
+    with Background(tmp_path, shards.servers[0], "archive", archive, "--poll-ms", 20) as archiver:
+        archiver.await_line("a shard is not archived, trying again: shard 2")
+        mark(shards, archive / "shard-1", 0, "despite-the-damage")
+
+
+@pytest.mark.slow
+def test_the_archiver_restarts_a_failed_shard(start_shards, archive, tmp_path):
+    shards = start_shards(2)
+    (archive / "shard-2").mkdir(parents=True)
+    (archive / "shard-2" / "manifest").write_bytes(b"junk")
+    with Background(tmp_path, shards.servers[0], "archive", archive, "--poll-ms", 20) as archiver:
+        archiver.await_line("a shard is not archived")
+        (archive / "shard-2").rename(tmp_path / "damaged")
+        archiver.await_line("shard 2: stored a backup")
+
+
 @pytest.mark.slow
 def test_the_archiver_follows_added_recovered_and_removed_shards(start_shards, start_node, archive, tmp_path):
     shards = start_shards(1)
