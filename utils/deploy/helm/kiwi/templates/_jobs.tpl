@@ -170,6 +170,10 @@ ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm 
 change it. */}}
 {{- define "kiwi.archiveScript" -}}
 {{- $shard := set (pick . "Values" "Release") "Ordinal" 1 -}}
+{{- if .Values.s3.url -}}
+# The volume outlives a killed container, and may hold its unfinished backup.
+rm -rf /tmp/kiwi-*
+{{ end -}}
 exec kiwi-ctl {{ include "kiwi.loginFlags" . }}
 {{- range until (min 3 .Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
   archive{{ include "kiwi.keyFlag" . }}{{ range .Values.archive.args }} {{ squote . }}{{ end }} {{ include "kiwi.location" (list . "archive") }}
