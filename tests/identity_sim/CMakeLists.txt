@@ -27,3 +27,4 @@ identity_sim_trace(slot_passes_through nine 1 move:-1:0:2:7 snapshot move:-1:0:3
 identity_sim_trace(sole_voter_follows grown 1 put-back:0)
 identity_sim_trace(sole_voter_stops grown 1 cut:0 put-back:0 heal)
 identity_sim_trace(damage_after_plan files 1 power-cut:-1:1:0:1 power-cut)
+identity_sim_trace(restore_drops_import shards 1 backup move:-1:2:3:9 cut:1 recover:2:1)

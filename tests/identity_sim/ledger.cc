@@ -294,6 +294,9 @@ void NotePlan(State& state, const JobContext& context, size_t index, const Recov
   if (request.source == Source::kNothing) return;
   generation.promised = promised & ~WritesIn(state, context.saved);
   if (request.source == Source::kFile) {
+    // The plan of a restore lists the keys that are still migrating in as lost.
+    const SlotFacts& slots = context.slots[index];
+    generation.promised &= ~WritesIn(state, slots.arriving - slots.owned);
     generation.informed = std::ranges::any_of(plan.initial_members, [&](const Surveyed& node) {
       const Drive& drive = state.machines[MachineAt(node.address)].drive;
       return drive.kind == Disk::kIntact && state.Has(drive.log, state.newest_entry[next.shard]);
@@ -310,11 +313,14 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
   const Drive& drive = state.machines[machine].drive;
   state.Require(drive.group().cluster_id == 0 || SameShard(drive.group(), group),
                 "4: a disk of another cluster gives up its data");
+  // A copy has the disk id that the record names, and may hold the job from before its record.
+  const bool copies =
+      drive.copy || (drive.group().cluster_id != 0 && GenerationOf(state, drive.group()).copied);
   Generation& generation = GenerationOf(state, group);
   const bool adds_shard = log.shard && GenerationNumber(group.generation) == 1;
   const bool first_reservation = token.reservations.front().address == AddressOfMachine(machine);
   if (generation.born) {
-    state.Require(!first_reservation || drive.copy ||
+    state.Require(!first_reservation || copies ||
                       std::ranges::count(group.voters, token.reservations.front().node) == 0,
                   "2: a bootstrap record works twice");
     return;

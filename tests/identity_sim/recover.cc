@@ -117,7 +117,15 @@ void RecoverRun::CheckNeeded(const RecoveryPlan& plan) {
     const Machine& m = state_.machines[MachineAt(node.address)];
     return m.leader != kNobody && m.leader == leader && !IsSuperseded(state_, m.drive.group());
   };
-  state_.Require(!std::ranges::all_of(plan.initial_members, is_sound),
+  // The survey misses a follower that has moved, until the leader has stored its new address.
+  bool moved = false;
+  for (int m = 0; m < state_.size() && leader != kNobody; ++m) {
+    const Drive& drive = state_.machines[m].drive;
+    const raft::Member* const member = drive.group().Find(drive.node);
+    moved |= state_.machines[m].leader == leader && member != nullptr &&
+             MachineAt(AddressOf(*member)) != m;
+  }
+  state_.Require(moved || !std::ranges::all_of(plan.initial_members, is_sound),
                  "2: recover ends a generation that can continue");
   for (const Machine& m : state_.machines) {
     const raft::Membership& group = m.drive.group();
