@@ -173,8 +173,14 @@ Status SendIntroduction(identity::Nodes& nodes, const RunningMembers& members) {
   }
   const std::vector<Address> addresses = AnnouncedBy(members);
   const std::vector<Result<std::string>> replies = nodes.CallEach(addresses, request);
-  for (size_t i = 0; i < replies.size(); ++i)
-    KIWI_RETURN_IF_ERROR(replies[i].status().WithContext(addresses[i].ToString()));
+  for (size_t i = 0; i < replies.size(); ++i) {
+    const std::string at = addresses[i].ToString();
+    if (replies[i].status().code() == StatusCode::kSerialization) {
+      return {StatusCode::kFailedPrecondition,
+              at + " runs an older version; upgrade it, or run kiwi-ctl address ID RAFT-HOST:PORT"};
+    }
+    KIWI_RETURN_IF_ERROR(replies[i].status().WithContext(at));
+  }
   return {};
 }
 
@@ -219,7 +225,7 @@ Status Reconnect(identity::Nodes& nodes, const RunningMembers& members, int64_t 
     }
     // A failed introduction matters only if the nodes do not meet without it.
     if (worst.ok() || introduced.ok()) return worst;
-    return {StatusCode::kBusy, std::string(introduced.message())};
+    return {StatusCode::kBusy, fmt::format("{} ({})", worst.message(), introduced.message())};
   });
 }
 

@@ -160,7 +160,11 @@ class CatchUpWatch {
     const auto changed = [&snapshot](const char* field, int64_t* last) {
       return std::exchange(*last, snapshot[field].number()) != snapshot[field].number();
     };
-    snapshots_.insert(snapshot["started_unix_ms"].number());
+    // A new snapshot makes an earlier lag meaningless.
+    if (snapshots_.insert(snapshot["started_unix_ms"].number()).second &&
+        snapshots_.size() <= kAttemptsMax) {
+      least_lag_ = std::numeric_limits<int64_t>::max();
+    }
     const bool received = changed("bytes_done", &bytes_done_);
     const bool worked = changed("progressed_unix_ms", &progressed_unix_ms_);
     if (snapshots_.size() > kAttemptsMax || (!received && !worked)) return;
