@@ -5,7 +5,6 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <optional>
 #include <vector>
 
 #include "base/clock.h"
@@ -94,8 +93,6 @@ class Cluster {
   bool has_secret() const { return !options_.transport.secrets.empty(); }
   bool removed() const { return removal_.removed(); }
   const std::atomic<bool>& stopping() const { return stopping_; }
-  // See AddressBook::PeerAhead.
-  std::optional<raft::PeerIdentity> PeerAhead() const { return addresses_.PeerAhead(); }
   // Disconnects from all members permanently.
   void Disconnect() { addresses_.Clear(); }
 

@@ -187,6 +187,13 @@ NodeView IdentityService::OwnView() const {
   view.removed = local_.cluster != nullptr && local_.cluster->removed();
   const int64_t now_ns = local_.clock->MonotonicNs();
   view.listening = remote_ && view.uninitialized() && now_ns - started_ns_ < kListenNs;
+  // A node that may have lost entries may also have lost members. A recovery must survey them, or
+  // it would fence the real cluster in favour of an older copy.
+  if (view.maybe_short && local_.cluster != nullptr) {
+    const std::optional<raft::PeerIdentity> ahead = local_.cluster->addresses().PeerAhead();
+    if (ahead && ahead->membership > view.membership.index)
+      view.caller = Address{ahead->host, ahead->port};
+  }
   MutexLock lock(mu_);
   if (now_ns < caller_until_ns_) view.caller = caller_;
   if (now_ns < called_until_ns_ && view.membership.cluster_id == 0) view.called_as = called_as_;
@@ -285,8 +292,8 @@ void IdentityService::Greet(const NodeView& self) {
       greet(AddressOf(member), member.id);
   }
   // A member that is connected sends no Hello, so a sole voter has to ask for its view.
-  if (const auto ahead = local_.cluster->PeerAhead(); ahead && identity::IsSoleVoter(self))
-    greet({ahead->host, ahead->port}, ahead->id);
+  const std::optional<raft::PeerIdentity> ahead = local_.cluster->addresses().PeerAhead();
+  if (ahead && identity::IsSoleVoter(self)) greet({ahead->host, ahead->port}, ahead->id);
 }
 
 void IdentityService::CheckRollback(const NodeView& self, const NodeView& other) {

@@ -31,6 +31,14 @@ Status Contradiction(const char* what) {
   return {StatusCode::kCorruption, std::string("the stored Raft state is inconsistent: ") + what};
 }
 
+// Returns true if the membership change `entry` gives no node another role.
+bool OnlyUpdatesRecords(const Entry& entry) {
+  const Result<ConfChange> change = DecodeConfChange(entry.bytes());
+  return change.ok() && std::ranges::all_of(change->steps, [](const ConfChangeStep& step) {
+           return step.type == ConfChangeType::kUpdate;
+         });
+}
+
 constexpr size_t kMembersPerHeartbeat = 8;
 
 }  // namespace
@@ -82,7 +90,11 @@ Status Core::Load(const LogReader& log) {
 
   // Skip recovery of a truncated log on a sole voter, which has no peer to recover from, and on a
   // node still in term 0, which has acknowledged nothing.
-  const bool alone = votes_alone() && conf_entries_.empty();
+  bool alone = votes_alone();
+  if (alone && options_.log_maybe_truncated && !conf_entries_.empty()) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<Entry> pending, log_.ConfChanges(applied_ + 1));
+    alone = std::ranges::all_of(pending, OnlyUpdatesRecords);
+  }
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
   const bool may_have_followed = options_.vote_maybe_lost || (term_ > 0 && !LedAloneBefore());

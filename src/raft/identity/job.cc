@@ -223,6 +223,11 @@ bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
     const NodeView& view = *node.view;
     if (view.leader != raft::kNoNode || view.fenced_by != 0 || view.diverged || view.distrusted)
       return false;
+    // The node has heard of a newer membership, whose voters may be unknown to all that answer.
+    const auto knows_more = [&view](const Surveyed& other) {
+      return other.view && other.view->membership.index > view.membership.index;
+    };
+    if (view.caller && !view.orphaned() && std::ranges::none_of(nodes, knows_more)) return false;
     crashed = crashed || view.lost_unsynced;
   }
   return crashed && !CanContinue(nodes, {}) && VotersAreIntact(nodes);

@@ -3,12 +3,20 @@ import os
 import pty
 import shutil
 import subprocess
+import time
+
+import pytest
 
 from testing.cluster import Cluster, create, join, wait_condition, wait_state
 from testing.ctl import ctl, ctl_command, on_raft_ports, refusal, succeeded, try_recover
+from testing.ports import free_port
 from testing.resp import ok
+from testing.server import FAULTS
 from testing.shards import await_state, raft_address
 from testing.wait import wait_until
+
+# With these options, a copy of a running node's disk looks as if its machine had crashed, once the boot id changes.
+LAX = FAULTS | {"raft.fsync": "everysec", "fault.file-layer": "no", "fault.boot-id": "before"}
 
 
 def put_back(node, copy=None):
@@ -20,9 +28,9 @@ def put_back(node, copy=None):
     return node.start(wait=False)
 
 
-def outgrow(copy):
+def outgrow(copy, args=None):
     """Copies a sole voter's disk, adds two voters, writes `key`, and kills the first node. Returns all three."""
-    cluster = Cluster(size=0)
+    cluster = Cluster(args, size=0)
     first = create([cluster.new_node(1).start(wait=False)])
     ok(first.command("SET", "key", "old"))
     first.pause()
@@ -88,6 +96,34 @@ def test_a_recovery_prefers_the_members_to_an_older_copy_that_has_led(tmp_path):
     await_state(first, "fenced")
     succeeded(try_recover([second, first], "--yes"))
     wait_until("it has the cluster's data", lambda: first.ask("GET", "key") == b"new")
+
+
+@pytest.mark.slow
+def test_an_older_copy_of_a_running_machine_does_not_recover_by_itself(tmp_path):
+    first, second, third = outgrow(tmp_path / "copy", LAX)
+    third.kill()
+    wait_until("no leader is left", lambda: not second.status()["leader_id"])
+    first.args["fault.boot-id"] = "after"
+    put_back(first, tmp_path / "copy")
+    wait_until("it has heard the call", lambda: "older copy" in first.log.read_text())
+    time.sleep(5)  # Twice as long as a node waits before it recovers.
+    assert [node.status()["generation"] for node in (first, second)] == [1, 1]
+    third.start(wait=False)
+    wait_until("the cluster serves its own data", lambda: second.ask("GET", "key") == b"new")
+
+
+def test_a_sole_voter_keeps_its_generation_after_a_power_cut():
+    """A new generation would fence the real cluster, if this disk were a copy that is cut off from it."""
+    node = create([Cluster(LAX, size=0).new_node(1).start(wait=False)])
+    node.kill()
+    node.args["raft.port"] = free_port()  # The log gets a membership change that no checkpoint covers.
+    node.start()
+    wait_until("it has stored its address", lambda: "updating the record" in node.log.read_text())
+    ok(node.command("SET", "key", "kept"))
+    node.kill()
+    node.args["fault.boot-id"] = "after"
+    assert node.start().command("GET", "key") == b"kept"
+    assert node.status()["generation"] == 1
 
 
 def test_a_member_of_another_cluster_reports_the_call_and_serves(start_cluster):
