@@ -708,7 +708,8 @@ class Recovery {
       if (donor.distrusted)
         AddLine("note", "this data has diverged; it is the only copy until RAFT.DIVERGENCE ACCEPT");
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
-      if (!damaged && !ids.empty()) AddLine("loses", "writes that only node " + ids + " have job");
+      if (!damaged && !ids.empty())
+        AddLine("loses", "writes that only node " + ids + " have stored");
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
       if (part.plan.ended > donor.membership.generation) {
@@ -907,7 +908,7 @@ class Recovery {
     }
     identity::Job job = MakeJob(parts, 0);
     JobDriver driver(&nodes_, std::move(members));
-    KIWI_RETURN_IF_ERROR(driver.Commit(job));
+    KIWI_RETURN_IF_ERROR(driver.Commit(job, 0));
     std::vector<bool> restaged(parts.size());
     client::ConnectOptions other_login = access_options_.cluster.connect;
     other_login.user.clear();
@@ -923,9 +924,10 @@ class Recovery {
         return RefuseRecovery("the recovery did not finish, because " + obstacle.text +
                               "; run it again");
       restaged[obstacle.part] = true;
-      KIWI_RETURN_IF_ERROR(Restage(part).WithContext("the recovery did not finish; run it again"));
+      const Status staged = RetryWhileBusy(timeout_ms(), [&] { return Restage(part); });
+      KIWI_RETURN_IF_ERROR(staged.WithContext("the recovery did not finish; run it again"));
       job = MakeJob(parts, job.revision + 1);
-      return driver.Commit(job);
+      return driver.Commit(job, obstacle.part);
     };
     KIWI_RETURN_IF_ERROR(
         WatchJob(nodes_, job, {timeout_ms(), sources_.staged_bytes(), on_obstacle}));

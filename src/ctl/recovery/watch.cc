@@ -34,6 +34,11 @@ std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
   return all;
 }
 
+// Ignores the revision, which only the runner of the revised part receives.
+bool HoldsJob(const identity::JobStatus& node, const identity::Job& job) {
+  return node.job && node.job->parts.front().generation() == job.parts.front().generation();
+}
+
 // Takes repeated looks at a job, and remembers when it last made progress.
 class JobWatcher {
  public:
@@ -87,7 +92,7 @@ class JobWatcher {
                                               const recovery::Group& group,
                                               const identity::JobStatus& runner) {
     const identity::JobPart& part = job.parts[index];
-    const bool is_current = runner.job && runner.job->IsSameAs(job);
+    const bool is_current = HoldsJob(runner, job);
     if (is_current && runner.blocked) return Obstacle{index, runner.activity, /*blocked=*/true};
     std::optional<Obstacle> found;
     for (const identity::Surveyed& node : group.nodes) {
@@ -128,28 +133,22 @@ JobDriver::JobDriver(identity::Nodes* nodes, std::vector<identity::Surveyed> mem
   }
 }
 
-Status JobDriver::Commit(identity::Job job) {
+Status JobDriver::Commit(identity::Job job, size_t index) {
   records_.resize(job.parts.size());
   if (drives_) return {};
+  const Address runner = job.parts[index].nodes.front();
   // The nodes know each other by the addresses that they announce.
-  std::vector<Address> runners;
   for (identity::JobPart& part : job.parts) {
-    runners.push_back(part.nodes.front());
     for (Address& address : part.nodes) {
       const auto node = std::ranges::find(members_, address, &identity::Surveyed::address);
       address = identity::AddressOf(node->view->self);
     }
   }
-  // The first runner spreads a new job. A revision may come after that runner has finished.
-  if (job.revision == 0) runners.resize(1);
-  for (const Address& runner : runners) {
-    const Status stored = nodes_.Call(runner, identity::StoreJob{Encode(job)}).status();
-    if (stored.ok()) continue;
-    return {stored.code() == StatusCode::kNetwork ? StatusCode::kUnknownOutcome : stored.code(),
-            fmt::format("{} has not confirmed the job ({}); run the command again",
-                        runner.ToString(), stored.message())};
-  }
-  return {};
+  const Status stored = nodes_.Call(runner, identity::StoreJob{Encode(job)}).status();
+  if (stored.ok()) return {};
+  return {stored.code() == StatusCode::kNetwork ? StatusCode::kUnknownOutcome : stored.code(),
+          fmt::format("{} has not confirmed the job ({}); run the command again", runner.ToString(),
+                      stored.message())};
 }
 
 std::optional<Obstacle> JobDriver::Drive(const identity::Job& job) {

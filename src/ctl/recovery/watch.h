@@ -36,8 +36,9 @@ class JobDriver {
   // `members` are the nodes of all parts, as surveyed. `nodes` must outlive the object.
   JobDriver(identity::Nodes* nodes, std::vector<identity::Surveyed> members);
 
-  // Stores a job, or its next revision. Returns kUnknownOutcome if it may have been stored.
-  Status Commit(identity::Job job);
+  // Stores the job on the runner of the part at `index`. That is the first part for a new job, and
+  // the changed part for a revision. Returns kUnknownOutcome if the job may have been stored.
+  Status Commit(identity::Job job, size_t index);
   // Advances all parts, unless the nodes do that. Returns an obstacle if a part is blocked.
   std::optional<Obstacle> Drive(const identity::Job& job);
 
