@@ -55,7 +55,10 @@ JobService::JobService(const membership::LocalNode& local, membership::IdentityS
       path_(local.engine->disk().path() + "/" + datadir::kJobFileName) {
   identity_.SetJobHandler([this](const identity::Request& request) -> Result<std::string> {
     const auto* const store = std::get_if<identity::StoreJob>(&request);
-    if (store == nullptr) return Encode(Describe());
+    if (store == nullptr) {
+      thread_.Wake();  // Somebody is waiting for the job's next step.
+      return Encode(Describe());
+    }
     std::optional<identity::Job> job = Decode<identity::Job>(store->job);
     if (!job) return Status(StatusCode::kSerialization, "a job is malformed");
     KIWI_RETURN_IF_ERROR(Accept(*std::move(job)));

@@ -50,6 +50,7 @@ class JobWatcher {
     received_bytes_ = expected_bytes_ = 0;
     std::optional<Obstacle> first;
     std::optional<Obstacle> check_in;
+    std::optional<Obstacle> leftover;
     for (size_t index = 0; index < job.parts.size(); ++index) {
       const recovery::Group group = {.nodes = identity::Survey(nodes_, job.parts[index].nodes)};
       const std::vector<identity::JobStatus> statuses = ReadJobs(nodes_, job.parts[index].nodes);
@@ -60,8 +61,11 @@ class JobWatcher {
       if (const identity::Condition check = group.CheckedIn();
           !check_in && check.state != identity::State::kServing)
         check_in = Obstacle{.part = index, .text = check.reason};
+      // The next command would mistake a job that is left on a node for its own.
+      if (std::ranges::any_of(statuses, [&job](const auto& node) { return HoldsJob(node, job); }))
+        leftover = Obstacle{.part = index, .text = "the nodes are removing the finished job"};
     }
-    if (!first) first = std::move(check_in);
+    if (!first) first = std::move(check_in ? check_in : leftover);
     if (first) bar_.Show(first->text, received_bytes_, expected_bytes_);
     return first;
   }

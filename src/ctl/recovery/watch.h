@@ -58,8 +58,8 @@ struct WatchOptions {
   std::function<Status(const Obstacle&)> on_obstacle = [](const Obstacle&) { return Status(); };
 };
 
-// Shows the job's progress until all its nodes serve in their new generations. Returns
-// kUnknownOutcome if it makes no progress; the nodes then still continue it.
+// Shows the job's progress until all its nodes serve in their new generations, and have dropped
+// it. Returns kUnknownOutcome if it makes no progress; the nodes then still continue it.
 Status WatchJob(identity::Nodes& nodes, const identity::Job& job, const WatchOptions& options);
 
 }  // namespace kiwi::ctl
