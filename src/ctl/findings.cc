@@ -47,12 +47,6 @@ std::string PlaceOf(const std::string& shard, const std::vector<std::string>& no
                      shard.empty() ? "" : " of ", shard);
 }
 
-std::string DescribeAge(int64_t seconds) {
-  if (seconds < 120) return fmt::format("{} s", seconds);
-  if (seconds < 7200) return fmt::format("{} min", seconds / 60);
-  return fmt::format("{} h", seconds / 3600);
-}
-
 // Returns why a member keeps a rolling restart from continuing, or an empty string. `own` is its
 // reply to RAFT.STATUS. If that is null, the leader's `entry` for the member must do.
 std::string ProblemOf(const Value& entry, const Value* own) {

@@ -139,6 +139,12 @@ std::string DescribeSize(int64_t bytes) {
   return fmt::format("{:.1f} GB", amount / 1e9);
 }
 
+std::string DescribeAge(int64_t seconds) {
+  if (seconds < 120) return fmt::format("{} s", seconds);
+  if (seconds < 7200) return fmt::format("{} min", seconds / 60);
+  return fmt::format("{} h", seconds / 3600);
+}
+
 std::string ShellCommand(const std::vector<std::string>& command) {
   std::string line;
   for (const std::string& word : command) {

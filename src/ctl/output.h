@@ -67,6 +67,8 @@ using TableRow = std::vector<std::string>;
 std::string Table(const std::vector<TableRow>& rows);
 // Formats a number of bytes, such as "340 kB" or "12.5 GB".
 std::string DescribeSize(int64_t bytes);
+// Formats a duration, such as "40 s" or "3 h".
+std::string DescribeAge(int64_t seconds);
 // Joins the words, and quotes them for a shell.
 std::string ShellCommand(const std::vector<std::string>& command);
 

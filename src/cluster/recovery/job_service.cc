@@ -1,6 +1,7 @@
 #include "cluster/recovery/job_service.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <utility>
@@ -33,6 +34,12 @@ constexpr datadir::SmallFileFormat kJobFormat{.name = "recovery job", .magic = "
 constexpr storage::Binding kJobBinding = {storage::FileRole::kUsers, std::nullopt};
 
 constexpr auto kJobEntropy = [] { return EntropySeed(); };
+
+// Returns 0 if the file is missing.
+uint64_t FileBytes(const std::string& path) {
+  struct stat file = {};
+  return stat(path.c_str(), &file) == 0 ? static_cast<uint64_t>(file.st_size) : 0;
+}
 
 bool IsBlocked(const Status& activity) {
   return activity.code() == StatusCode::kFailedPrecondition;
@@ -171,7 +178,13 @@ void JobService::SetActivity(const identity::Job& job, const Status& activity) {
 }
 
 identity::JobStatus JobService::Describe() const {
-  identity::JobStatus status = {.data_bytes = local_.engine->keyspace().memory_bytes()};
+  // A damaged node has nothing in memory, and stages its checkpoint for the new generation.
+  const std::string& staged = local_.engine->disk().staged().path();
+  const raft::EntryTime applied = local_.node().ReadTime();
+  identity::JobStatus status = {
+      .data_bytes = std::max<uint64_t>({local_.engine->keyspace().memory_bytes(), FileBytes(staged),
+                                        FileBytes(staged + storage::kPartialSuffix)}),
+      .applied_unix_ms = applied.now_ms + applied.unix_offset_ms};
   if (local_.cluster != nullptr) {
     for (const raft::SnapshotProgress& snapshot : local_.cluster->transfer().progress()) {
       if (snapshot.direction == raft::SnapshotProgress::Direction::kSending) continue;

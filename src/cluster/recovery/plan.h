@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <optional>
 #include <span>
 #include <string>
@@ -37,11 +38,13 @@ struct JobContext {
   // If not empty, the commands that set a new password in place of all users.
   std::vector<std::vector<std::string>> new_users;
   std::vector<SlotFacts> slots;  // As planned, for each part of the job.
+  uint64_t staged_bytes = 0;     // The size in memory of the largest staged data.
 
   // Returns true if the files come from another cluster than the one that `group` belongs to.
   bool IsForeign(const raft::Membership& group) const;
   static auto Fields(auto& c) {
-    return std::tie(c.contacts, c.files, c.newcomers_shard, c.lost, c.new_users, c.slots);
+    return std::tie(c.contacts, c.files, c.newcomers_shard, c.lost, c.new_users, c.slots,
+                    c.staged_bytes);
   }
 };
 

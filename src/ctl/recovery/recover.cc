@@ -302,6 +302,21 @@ std::string NameNode(const raft::Member& member) {
   return member.raft_port == 0 ? id : id + " at " + identity::AddressOf(member).ToString();
 }
 
+// Returns text such as "2026-03-01T12:00:00.000Z, 3 h ago".
+std::string DescribeMoment(int64_t unix_ms) {
+  const int64_t age_s = std::max<int64_t>(0, SystemClock().WallMs() - unix_ms) / 1000;
+  return backup::FormatUtc(unix_ms) + (unix_ms == 0 ? "" : ", " + DescribeAge(age_s) + " ago");
+}
+
+// Describes the time until which a node is known to have all writes. Returns an empty string if the
+// node does not tell.
+std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
+  const Result<std::string> reply = nodes.Call(node, identity::ReadJob{});
+  const auto status = Decode<identity::JobStatus>(reply.ok() ? *reply : "");
+  if (!status || status->applied_unix_ms == 0) return {};
+  return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
+}
+
 // For a shard that needs no recovery, prints advice on how to repair its nodes individually.
 void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   const auto advise = [](const std::string& line) { Print(line + "\n", Listed("advice", line)); };
@@ -701,9 +716,11 @@ class Recovery {
     if (!replaces_keys()) {
       const identity::NodeView& donor = *part.plan.initial_members.front().view;
       const bool damaged = donor.disk != identity::Disk::kIntact;
-      AddLine("keeps",
-              fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
-              damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
+      AddLine(
+          "keeps",
+          fmt::format("the data of {}, up to entry {}{}", NameNode(donor.self), donor.last_index,
+                      DescribeAppliedTime(nodes_, part.plan.initial_members.front().address)),
+          damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
       const std::string ids = fmt::to_string(fmt::join(part.plan.lost_with, " and node "));
       if (donor.distrusted)
         AddLine("note", "this data has diverged; it is the only copy until RAFT.DIVERGENCE ACCEPT");
@@ -726,7 +743,7 @@ class Recovery {
       AddLine(
           "takes",
           fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
-                      backup::FormatUtc(file.unix_ms), file.meta.index,
+                      DescribeMoment(file.unix_ms), file.meta.index,
                       GenerationNumber(file.meta.membership.generation), in(part.slots.of_file[i])),
           "");
       if (file.ends_early)
@@ -891,6 +908,7 @@ class Recovery {
 
   identity::Job MakeJob(std::span<const ShardPlan> parts, uint64_t revision) {
     identity::Job job = {.revision = revision, .title = TitleOf(options_)};
+    context_.staged_bytes = sources_.staged_bytes();
     context_.slots.clear();
     for (const ShardPlan& part : parts) {
       job.parts.push_back(identity::MakePart(part.request, part.plan));
@@ -929,8 +947,7 @@ class Recovery {
       job = MakeJob(parts, job.revision + 1);
       return driver.Commit(job, obstacle.part);
     };
-    KIWI_RETURN_IF_ERROR(
-        WatchJob(nodes_, job, {timeout_ms(), sources_.staged_bytes(), on_obstacle}));
+    KIWI_RETURN_IF_ERROR(WatchJob(nodes_, job, {timeout_ms(), on_obstacle}));
     PrintRecovered(job, cluster_.sharded());
     return {};
   }
@@ -963,9 +980,12 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
   identity::Nodes& nodes = *access.nodes;
   const auto cluster = recovery::SurveyCluster(nodes, access.addresses, {}, options.shard);
   std::vector<identity::Surveyed> surveyed;
-  if (!cluster.ok()) surveyed = identity::Survey(nodes, access.addresses);
-  for (const auto& [id, group] : cluster.ok() ? cluster->groups : ClusterSurvey().groups)
-    std::ranges::copy(group.nodes, std::back_inserter(surveyed));
+  if (cluster.ok()) {
+    for (const auto& [id, group] : cluster->groups)
+      std::ranges::copy(group.nodes, std::back_inserter(surveyed));
+  } else {
+    surveyed = identity::Survey(nodes, access.addresses);
+  }
   const std::optional<identity::Job> job = FindJob(nodes, surveyed);
   if (!job) return Resumed();
   PrintLine("found " + job->title + " on the nodes");

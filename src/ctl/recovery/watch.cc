@@ -42,8 +42,8 @@ bool HoldsJob(const identity::JobStatus& node, const identity::Job& job) {
 // Takes repeated looks at a job, and remembers when it last made progress.
 class JobWatcher {
  public:
-  JobWatcher(identity::Nodes* nodes, const WatchOptions& options)
-      : nodes_(*nodes), timeout_ms_(options.timeout_ms), largest_bytes_(options.staged_bytes) {}
+  JobWatcher(identity::Nodes* nodes, int64_t timeout_ms, uint64_t staged_bytes)
+      : nodes_(*nodes), timeout_ms_(timeout_ms), largest_bytes_(staged_bytes) {}
 
   // Returns nullopt once the job has ended. Prefers a blocked part, and otherwise the first.
   std::optional<Obstacle> Look(const identity::Job& job) {
@@ -204,7 +204,8 @@ bool HasBegunEverywhere(identity::Nodes& nodes, const identity::Job& job) {
 }
 
 Status WatchJob(identity::Nodes& nodes, const identity::Job& job, const WatchOptions& options) {
-  JobWatcher watcher(&nodes, options);
+  const auto context = Decode<recovery::JobContext>(job.context);
+  JobWatcher watcher(&nodes, options.timeout_ms, context ? context->staged_bytes : 0);
   uint64_t revision = job.revision;
   while (const std::optional<Obstacle> obstacle = watcher.Look(job)) {
     KIWI_RETURN_IF_ERROR(options.on_obstacle(*obstacle));

@@ -53,7 +53,6 @@ struct WatchOptions {
   // How long the job may show no progress. A node does not answer while it loads its data, so the
   // wait is extended by the time that the largest shard may need for that.
   int64_t timeout_ms = 0;
-  uint64_t staged_bytes = 0;  // The size of the largest staged file, if known.
   // Called after each look at an unfinished job. May revise the job. An error ends the watch.
   std::function<Status(const Obstacle&)> on_obstacle = [](const Obstacle&) { return Status(); };
 };

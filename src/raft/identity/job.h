@@ -6,9 +6,8 @@
 // 2. Spread. That runner stores the job on all other nodes, so that every node that is fenced knows
 //    why. It then fences the other shards, which could otherwise migrate slots to a recovered one.
 // 3. Each runner performs the procedure of recovery.h for its shard, and stores the bootstrap
-// record
-//    before it delivers it. The later parts wait for the first, whose users and directory they
-//    need.
+//    record before it delivers it. The later parts wait for the first, whose users and directory
+//    they need.
 // 4. Each runner passes the record on to the nodes that have missed it.
 //
 // Every step may be repeated, and the next one follows from the views of the nodes. So a runner
@@ -67,12 +66,14 @@ struct JobStatus {
   std::optional<Job> job;
   std::string activity;         // The step that the job is at, or the obstacle that it waits for.
   bool blocked = false;         // The job cannot continue without kiwi-ctl.
-  uint64_t data_bytes = 0;      // The size of the node's keyspace in memory.
+  uint64_t data_bytes = 0;      // The size of the data that the node would load at a restart.
   uint64_t received_bytes = 0;  // The progress of a snapshot that the node receives,
   uint64_t expected_bytes = 0;  // and an estimate of its size.
+  int64_t applied_unix_ms = 0;  // The time of the last write that the node has applied, or 0.
 
   static auto Fields(auto& s) {
-    return std::tie(s.job, s.activity, s.blocked, s.data_bytes, s.received_bytes, s.expected_bytes);
+    return std::tie(s.job, s.activity, s.blocked, s.data_bytes, s.received_bytes, s.expected_bytes,
+                    s.applied_unix_ms);
   }
 };
 
