@@ -27,6 +27,7 @@ struct SourceFile {
   raft::SnapshotMeta meta;
   shards::ShardState state;
   bool has_other_databases = false;  // Has keys outside of database 0.
+  uint64_t memory_bytes = 0;         // The approximate size of the data in memory.
 
   // A job carries only the fields that the survey needs.
   static auto Fields(auto& f) { return std::tie(f.meta, f.state); }

@@ -295,6 +295,7 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
   loader.DropUnloadable(&report.unloadable);
   const auto count = [&] {
     report.keys -= CountHiddenKeys(part);
+    report.memory_bytes += part.memory_bytes();
     return Status();
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(count).WithContext(path));

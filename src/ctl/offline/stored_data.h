@@ -122,6 +122,7 @@ Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
 struct CheckpointReport {
   raft::SnapshotMeta meta;
   uint64_t keys = 0;  // Includes unloadable keys, but not those in slots that the shard hides.
+  uint64_t memory_bytes = 0;  // An estimate of the memory that all keys need.
   std::vector<keyspace::UnloadableKey> unloadable;
   std::string salvage_record;
   shards::ShardState shard;

@@ -46,6 +46,8 @@
 #include "raft/identity/admission.h"
 #include "raft/identity/job.h"
 #include "raft/identity/recovery.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -88,7 +90,7 @@ class Sources {
   bool NeedsSurvivor(const SlotSources& slots) const {
     return files_.empty() || !slots.kept.empty();
   }
-  // Builds one backup file with the shard's new data, uploads it to the donor (the first initial
+  // Uploads one backup file with the shard's new data to the donor (the first initial
   // member), and returns the file's name there. Requires a source file or a surviving node.
   Result<std::string> Stage(identity::Nodes& nodes, const SlotSources& slots, bool foreign,
                             const identity::RecoveryPlan& plan);
@@ -96,6 +98,12 @@ class Sources {
  private:
   explicit Sources(const RecoverOptions* options) : options_(options) {}
   Result<SourceFile> ReadFile(const std::string& origin, const backup::Target& until);
+  // Returns the only source file, opened, if the shard can start from it unchanged. Otherwise
+  // returns null.
+  Result<std::unique_ptr<storage::FileReader>> OpenIfReady(const SlotSources& slots) const;
+  Result<std::unique_ptr<storage::FileReader>> Build(identity::Nodes& nodes,
+                                                     const SlotSources& slots, bool foreign,
+                                                     const identity::RecoveryPlan& plan);
   Result<backup::Image> Load(const std::string& path, bool keep_ttl) const;
   Result<backup::Image> Assemble(const raft::Membership& group, const SlotSources& slots,
                                  const std::string& survivor_file) const;
@@ -129,20 +137,41 @@ Status Download(identity::Nodes& nodes, const Address& node, const std::string& 
   }
 }
 
-// Uploads the file at `path` to the node, and returns the name under which the node has stored it.
-Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const std::string& path) {
-  KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
-  KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
+// Uploads the file to the node, and returns the name under which the node has stored it.
+Result<std::string> Upload(identity::Nodes& nodes, const Address& node,
+                           const storage::FileReader& file) {
   ProgressBar bar;
   for (uint64_t offset = 0;;) {
-    bar.Show("staging the data at " + node.ToString(), offset, file->size());
+    bar.Show("staging the data at " + node.ToString(), offset, file.size());
     std::string piece(identity::kStagedPieceBytes, '\0');
-    KIWI_ASSIGN_OR_RETURN(const size_t size, file->Read(offset, piece.size(), piece.data()));
+    KIWI_ASSIGN_OR_RETURN(const size_t size, file.Read(offset, piece.size(), piece.data()));
     piece.resize(size);
     Result<std::string> name = nodes.Call(node, identity::WriteStaged{offset, std::move(piece)});
-    if (size == 0 || !name.ok()) return name;
+    if (!name.ok()) return name.status().WithContext(node.ToString() + " did not accept the data");
+    if (size == 0) return name;
     offset += size;
   }
+}
+
+// Verifies a backup without holding more than its largest key in memory.
+Result<SourceFile> InspectSourceBackup(const std::string& path, const backup::Keys& keys) {
+  KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint stored, OpenCheckpoint(path, keys));
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(stored.host.meta.membership.FeatureLevel(),
+                                               commands::SupportedFeatureLevel())
+                           .WithContext(path));
+  KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(path, keys));
+  KIWI_RETURN_IF_ERROR(report.Loads().WithContext(path));
+  SourceFile file = {.origin = path,
+                     .path = path,
+                     .name = std::to_string(stored.file->id()),
+                     .unix_ms = backup::UnixMs(stored.host.clock),
+                     .meta = stored.host.meta,
+                     .state = std::move(report.shard),
+                     .memory_bytes = report.memory_bytes};
+  const auto& databases = stored.file->meta().databases;
+  for (size_t db = 1; db < databases.size(); ++db)
+    file.has_other_databases |= databases[db].keys != 0;
+  return file;
 }
 
 Result<Sources> Sources::Read(const RecoverOptions& options) {
@@ -177,20 +206,21 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
 }
 
 Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Target& until) {
+  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(origin));
+  if (kind == backup::Kind::kFile && until.empty())
+    return InspectSourceBackup(origin, options_->keys);
   KIWI_ASSIGN_OR_RETURN(Image image,
                         Image::Load({.path = origin, .until = until}, options_->keys,
                                     commands::SupportedFeatureLevel(), &SystemClock()));
   SourceFile file = {.origin = origin,
-                     .path = origin,
+                     .path = fmt::format("{}/replayed-{}", scratch_->path(), ++saved_),
                      .name = image.name(),
                      .unix_ms = image.unix_ms(),
                      .meta = image.host().meta,
-                     .state = commands::LoadShardState(image.keyspace().records())};
+                     .state = commands::LoadShardState(image.keyspace().records()),
+                     .memory_bytes = image.keyspace().memory_bytes()};
   for (int db = 1; db < image.keyspace().databases(); ++db)
     file.has_other_databases |= image.db(db).size() != 0;
-  KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(origin));
-  if (kind != backup::Kind::kFolder) return file;
-  file.path = fmt::format("{}/replayed-{}", scratch_->path(), ++saved_);
   KIWI_RETURN_IF_ERROR(image.Save(file.path, options_->keys));
   return file;
 }
@@ -257,8 +287,22 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   return image;
 }
 
-Result<std::string> Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, bool foreign,
-                                   const identity::RecoveryPlan& plan) {
+Result<std::unique_ptr<storage::FileReader>> Sources::OpenIfReady(const SlotSources& slots) const {
+  std::unique_ptr<storage::FileReader> file;
+  if (files_.size() != 1 || slots.of_file.front() != SlotSet::All() || options_->keep_ttl ||
+      Encode(files_.front().state) != Encode(shards::ShardState())) {
+    return file;
+  }
+  KIWI_ASSIGN_OR_RETURN(file, backup::OpenFile(files_.front().path));
+  // The nodes may have retired the key of an old backup.
+  KIWI_ASSIGN_OR_RETURN(const storage::KeyId key, storage::VerifySealedFile(*file));
+  if (key != options_->keys->current()) file.reset();
+  return file;
+}
+
+Result<std::unique_ptr<storage::FileReader>> Sources::Build(identity::Nodes& nodes,
+                                                            const SlotSources& slots, bool foreign,
+                                                            const identity::RecoveryPlan& plan) {
   const std::string fetched = scratch_->path() + "/survivor";
   if (NeedsSurvivor(slots)) {
     const identity::Surveyed* const survivor = recovery::FindSurvivor(plan.initial_members).node;
@@ -269,16 +313,30 @@ Result<std::string> Sources::Stage(identity::Nodes& nodes, const SlotSources& sl
         Download(nodes, node, fetched).WithContext("cannot read the data of " + node.ToString()));
   }
   const std::string built = scratch_->path() + "/built";
-  {
-    KIWI_ASSIGN_OR_RETURN(Image image, Assemble(plan.record.membership, slots, fetched));
-    if (foreign) image.ForgetShard();
-    staged_bytes_ = std::max<uint64_t>(staged_bytes_, image.keyspace().memory_bytes());
-    KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
-  }
+  KIWI_ASSIGN_OR_RETURN(Image image, Assemble(plan.record.membership, slots, fetched));
+  if (foreign) image.ForgetShard();
+  staged_bytes_ = std::max<uint64_t>(staged_bytes_, image.keyspace().memory_bytes());
+  KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
+  return backup::OpenFile(built);
+}
+
+Result<std::string> Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, bool foreign,
+                                   const identity::RecoveryPlan& plan) {
   const Address& donor = plan.initial_members.front().address;
-  Result<std::string> name = Upload(nodes, donor, built);
-  if (name.ok()) return name;
-  return name.status().WithContext(donor.ToString() + " did not accept the data");
+  std::unique_ptr<storage::FileReader> file;
+  if (!foreign) {
+    KIWI_ASSIGN_OR_RETURN(file, OpenIfReady(slots));
+  }
+  if (file == nullptr) {
+    KIWI_ASSIGN_OR_RETURN(file, Build(nodes, slots, foreign, plan));
+    return Upload(nodes, donor, *file);
+  }
+  const SourceFile& source = files_.front();
+  staged_bytes_ = source.memory_bytes;
+  KIWI_ASSIGN_OR_RETURN(std::string name, Upload(nodes, donor, *file));
+  if (source.path != source.origin || name == source.name) return name;
+  return Status(StatusCode::kInvalidArgument,
+                source.origin + " has changed since the plan was made");
 }
 
 // --- the recovery ---
