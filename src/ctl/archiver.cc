@@ -265,7 +265,8 @@ Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64
   if (UnsignedField(status, "generation_id") != generation) {
     return Status(StatusCode::kUnavailable, "the leader belongs to another generation");
   }
-  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, FetchBackup(leader.get(), path, options.keys));
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary,
+                        FetchBackup(leader.get(), options.cluster, path, options.keys));
   backup.index = summary.index;
   backup.term = summary.term;
   return backup;

@@ -117,12 +117,16 @@ Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& pa
 
 }  // namespace
 
-Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys) {
+Result<BackupSummary> FetchBackup(Client* leader, const ClusterClientOptions& cluster,
+                                  const std::string& path, const BackupKeys& keys) {
+  const auto ask_status = [&] {
+    return ClusterClient(cluster, &SystemClock()).Status(/*any=*/false);
+  };
   return SaveTo(path, [&](const std::string& local) -> Result<BackupSummary> {
     storage::NewFile file(local);
     KIWI_RETURN_IF_ERROR(file.Create());
-    client->SetTimeout(kSlowReplyMs);
-    return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, keys, nullptr);
+    return StoreBackup(SendSlowCommand(leader, {"RAFT.FETCH_BACKUP", "0"}, ask_status), leader,
+                       file, keys, nullptr);
   });
 }
 

@@ -34,9 +34,10 @@ struct BackupSummary {
   uint64_t bytes = 0;
 };
 
-// Fetches and verifies a backup of the shard that `client` is connected to. The backup includes all
-// acknowledged writes.
-Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys);
+// Fetches and verifies a backup of `cluster` over a connection to its leader. The backup includes
+// all acknowledged writes.
+Result<BackupSummary> FetchBackup(Client* leader, const ClusterClientOptions& cluster,
+                                  const std::string& path, const BackupKeys& keys);
 
 // Returns false if a bucket fails, like backup::IsArchive.
 bool IsBackupFolder(const std::string& path);

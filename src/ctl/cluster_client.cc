@@ -1,9 +1,11 @@
 #include "ctl/cluster_client.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <sys/socket.h>
 
 #include <algorithm>
 #include <chrono>
+#include <future>
 #include <thread>
 #include <utility>
 
@@ -143,6 +145,25 @@ Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect
   return client->Command(command);
 }
 
+Result<Value> SendSlowCommand(Client* client, const std::vector<std::string>& command,
+                              FunctionRef<Result<Value>()> ask_status) {
+  client->SetTimeout(0);  // no limit
+  std::future<Result<Value>> pending =
+      std::async(std::launch::async, [&] { return client->Command(command); });
+  const auto arrives_in = [&pending](int64_t ms) {
+    return pending.wait_for(std::chrono::milliseconds(ms)) == std::future_status::ready;
+  };
+  while (!arrives_in(kSlowReplyMs)) {
+    const Result<Value> status = ask_status();
+    if ((status.ok() && (*status)["checkpoint_running"].text == "yes") || arrives_in(kAskMs))
+      continue;
+    shutdown(client->fd(), SHUT_RDWR);  // Ends the pending command.
+    return Status(StatusCode::kNetwork, "the node neither replies nor writes a checkpoint");
+  }
+  client->SetTimeout(kSlowReplyMs);
+  return pending.get();
+}
+
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes) {
   for (const Value& member : status["members"].items) {
     const Result<Address> address = ParseAddress(member["client_address"].text);
@@ -274,8 +295,12 @@ Result<Value> ClusterClient::SendToAny(const std::vector<std::string>& command,
       Result<std::unique_ptr<Client>> client =
           Client::Connect(node, options_.connect, std::max<int64_t>(1, LeftMs(deadline_ns)));
       if (client.ok()) {
-        if (connection != nullptr) (*client)->SetTimeout(kSlowReplyMs);
-        Result<Value> reply = (*client)->Command(command);
+        const auto ask_status = [&] {
+          return AskNode(node, options_.connect, options_.timeout_ms, {"RAFT.STATUS"});
+        };
+        Result<Value> reply = connection != nullptr
+                                  ? SendSlowCommand(client->get(), command, ask_status)
+                                  : (*client)->Command(command);
         if (!reply.ok())
           return connection != nullptr ? reply.status() : OutcomeUnknown(reply.status());
         if (!IsRetryable(*reply)) {

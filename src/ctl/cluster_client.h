@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "net/client/client.h"
 #include "net/tls/context.h"
@@ -45,7 +46,7 @@ std::vector<std::string> MaskPasswords(std::vector<std::string> args);
 using client::Client;
 using client::Value;
 
-// The timeout for commands that wait for a checkpoint.
+// The timeout for commands that wait for the node's disk.
 inline constexpr int64_t kSlowReplyMs = 600'000;
 
 struct ClusterClientOptions {
@@ -69,6 +70,11 @@ Status ErrorOf(const Value& reply);
 // Sends one command over a new connection. An error reply is returned as a value.
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
                       int64_t timeout_ms, const std::vector<std::string>& command);
+// Sends a command whose reply waits for a checkpoint. Every kSlowReplyMs, it gives up unless the
+// node is still writing one. `ask_status` must fetch the node's RAFT.STATUS over a new connection.
+// Leaves the client's timeout at kSlowReplyMs.
+Result<Value> SendSlowCommand(Client* client, const std::vector<std::string>& command,
+                              FunctionRef<Result<Value>()> ask_status);
 // Appends to *nodes the client address of each member that a RAFT.STATUS reply lists, skipping
 // duplicates.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
@@ -92,7 +98,7 @@ class ClusterClient {
   Result<Value> SendToLeader(const std::vector<std::string>& command);
   Result<std::unique_ptr<Client>> ConnectToLeader();
   // Like SendToLeader, but uses the first configured node that answers. If `connection` is not
-  // null, it receives the open connection for further commands, the reply timeout is kSlowReplyMs,
+  // null, it receives the open connection for further commands, SendSlowCommand sends the command,
   // and a broken connection is reported as kNetwork.
   Result<Value> SendToAny(const std::vector<std::string>& command,
                           std::unique_ptr<Client>* connection = nullptr);

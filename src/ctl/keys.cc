@@ -221,7 +221,7 @@ Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
   // discard a key that the others still use.
   if (node.nodes.size() > 1)
     return RefuseKeyEdit("rotate-key takes one --node: run it for each node");
-  // Passing this to SendToAny extends the timeout to kSlowReplyMs.
+  // Passing this to SendToAny makes it wait for the checkpoint.
   std::unique_ptr<Client> connection;
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(node, clock).SendToAny({"RAFT.ROTATE_KEY"}, &connection));
