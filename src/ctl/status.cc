@@ -47,6 +47,14 @@ std::string DescribeSnapshot(const Value& snapshot) {
          (exceeded ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"]));
 }
 
+// Describes the transfers in a reply to RAFT.STATUS, each after a semicolon.
+std::string ListSnapshots(const Value& status) {
+  std::string text;
+  for (const Value& snapshot : status["snapshots"].items)
+    text += "; node " + status["node_id"].text + " is " + DescribeSnapshot(snapshot);
+  return text;
+}
+
 // Returns this node's own RAFT.STATUS, without looking for the leader. An error reply fails the
 // call.
 Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
@@ -221,6 +229,7 @@ class Overview {
   std::string Text() const;
   Json ToJson() const;
   Findings Judge() const;
+  std::string Snapshots() const;
   // Calls AskNamedNode for the shard that has reported the topology.
   void AddNamedNode(const ClusterClientOptions& options);
 
@@ -377,6 +386,12 @@ std::string Overview::Activities() const {
   return text;
 }
 
+std::string Overview::Snapshots() const {
+  std::string text;
+  for (const Report& report : reports_) text += ListSnapshots(report.group.status);
+  return text;
+}
+
 std::string Overview::Text() const {
   const std::string activities = Activities();
   return fmt::format("{} shard{}, balancer {}; seen by shard {}\n{}\n{}{}{}", reports_.size(),
@@ -432,6 +447,7 @@ struct Survey {
   std::string text;
   Json fields;
   Findings findings;
+  std::string snapshots;  // The transfers in progress, as a suffix for one line.
 };
 
 Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock* clock) {
@@ -448,7 +464,7 @@ Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock
   if (topology.sharded()) {
     Overview overview = Overview::Collect(std::move(topology), options, clock);
     overview.AddNamedNode(options);
-    return Survey{overview.Text(), overview.ToJson(), overview.Judge()};
+    return Survey{overview.Text(), overview.ToJson(), overview.Judge(), overview.Snapshots()};
   }
 
   GroupStatus group = AskMembers(options, std::move(*status), clock);
@@ -459,7 +475,9 @@ Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock
                                     "this is only one shard, so the cluster's health is unknown",
                                     "use --local to check only this shard"));
   }
-  Survey survey{DescribeGroup(group), JsonOfMap(group.status)};
+  Survey survey{.text = DescribeGroup(group),
+                .fields = JsonOfMap(group.status),
+                .snapshots = ListSnapshots(group.status)};
   group.AddTo("", &survey.findings);
   return survey;
 }
@@ -508,7 +526,7 @@ int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<
       return reason.empty() ? 0 : Fail("the time is up while waiting for " + reason);
     }
     if (waited_ms < next_note_ms) continue;
-    PrintNote("waiting for " + reason);
+    PrintNote("waiting for " + reason + (survey.ok() ? survey->snapshots : ""));
     next_note_ms = waited_ms + kNoteIntervalMs;
   }
 }
