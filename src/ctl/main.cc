@@ -9,6 +9,7 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <fstream>
 #include <functional>
 #include <iterator>
 #include <map>
@@ -59,6 +60,10 @@ constexpr char kSubcommandFooter[] =
     "kiwi-ctl --help lists the global flags, such as --node, --json and --yes.\n";
 
 using Words = std::vector<std::string>;
+
+// Commands that load data often run beside a node. If the memory runs out, the kernel should kill
+// them, although the node is larger.
+void VolunteerForOomKiller() { std::ofstream("/proc/self/oom_score_adj") << 1000; }
 
 // Runs a command that uses the server's code, and hides that code's informational log lines.
 // Returns the exit code.
@@ -835,6 +840,7 @@ class CommandLine {
             return ExitCode(Forward(connection_, kSkipPoison, {poison_position_}, yes_));
           recover_.yes = yes_ && recover_.plan.empty();
           recover_.keys = source_.keys;
+          VolunteerForOomKiller();
           return RunOffline([this] { return Recover(raft_, recover_); });
         });
     const auto add = [command](const char* name, auto& value, const char* text, const char* help) {
@@ -915,6 +921,7 @@ class CommandLine {
     CLI::App* const backup = Add(&app_, "backup", "Save a backup of the cluster", [this] {
       return WithKeys([this] {
         backup_.keys = source_.keys;
+        VolunteerForOomKiller();
         return ExitCode(Backup(connection_, backup_, &SystemClock()));
       });
     });
@@ -982,6 +989,7 @@ class CommandLine {
                 if (!one.ok()) return ExitCode(one);
                 archiver_.cluster = connection_;
                 archiver_.keys = source_.keys;
+                VolunteerForOomKiller();
                 return Archive(archiver_);
               });
             });
