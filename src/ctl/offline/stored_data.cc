@@ -295,10 +295,10 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
   loader.DropUnloadable(&report.unloadable);
   const auto count = [&] {
     report.keys -= CountHiddenKeys(part);
-    report.memory_bytes += part.memory_bytes();
     return Status();
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(count).WithContext(path));
+  report.memory_bytes = part.memory_bytes();  // Still counts the parts that have been dropped.
   report.shard = commands::LoadShardState(part.records());
   if (const auto text = part.records().Find(kSalvageRecord)) report.salvage_record = *text;
   return report;

@@ -1,10 +1,11 @@
 """A member that needs a snapshot catches up under writes, and the leader's log stays bounded meanwhile."""
 import os
+import subprocess
 
 import pytest
 
 from testing.cluster import STEADY, wait_equal, wait_state
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, ctl_command, succeeded
 from testing.resp import ok
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -42,6 +43,14 @@ def receiving(start_cluster):
     member.start(wait=False)
     wait_until("the transfer begins", lambda: member.status().get("snapshots"))
     return leader, member
+
+
+def test_status_wait_shows_the_progress_of_a_snapshot(receiving):
+    leader, member = receiving
+    with subprocess.Popen(ctl_command("status", "--wait", node=leader), stderr=subprocess.PIPE, text=True) as process:
+        note = next((line for line in process.stderr if "waiting for" in line), "")
+        process.kill()
+    assert f"is sending a snapshot to node {member.id}" in note
 
 
 def test_a_snapshot_keeps_ahead_of_the_writes(receiving):

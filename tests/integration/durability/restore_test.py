@@ -98,6 +98,31 @@ def test_a_node_that_bootstrapped_a_new_cluster_restores_a_backup_of_the_old(nod
     assert is_restored(node) and b"app" in node.command("ACL", "USERS")
 
 
+def test_a_restore_that_follows_an_equal_one_takes_effect(cluster, file):
+    back_up(cluster.wait_serving(), file)
+    assert re.search(r"as of \S+Z, \d+ s ago", recover(cluster.servers, "--from", file))
+    assert not any((server.folder / "recovery-job").exists() for server in cluster.servers)
+    ok(cluster.wait_serving().command("SET", "later", "yes"))
+    assert "generation 3 serves" in recover(cluster.servers, "--from", file)
+    assert is_restored(cluster.wait_serving())
+
+
+def test_a_plain_backup_is_restored_without_being_rewritten(start_node, file):
+    node = start_node()
+    ok(node.command("SET", "ballast", os.urandom(1 << 20)))
+    back_up(node, file)
+    command = ["prlimit", "--fsize=100000", *ctl_command("recover", "--yes", "--from", file, node=node)]
+    succeeded(subprocess.run(command, capture_output=True, text=True, timeout=PROCESS_SECONDS, check=False))
+    assert is_restored(node)
+
+
+def test_a_plan_shows_the_age_of_the_surviving_data(cluster):
+    leader = cluster.wait_serving()
+    ok(leader.command("SET", "k", "v"))
+    plan = try_recover(cluster.servers, "--from-node", leader.id).stdout
+    assert re.search(r"has applied the writes until \S+Z, \d+ s ago", plan)
+
+
 def test_a_bad_source_or_key_fences_nothing(start_node, file, tmp_path):
     old, new = new_key(), new_key()
     keys = write_keys(tmp_path / "keys", old)

@@ -1,6 +1,7 @@
 """A recovery is a job that the nodes store and finish, whatever happens to kiwi-ctl (docs/decisions/082)."""
 import contextlib
 import os
+import pathlib
 import shutil
 import subprocess
 import time
@@ -85,8 +86,9 @@ def test_the_nodes_finish_a_restore_without_kiwi_ctl(start_shards, folder, tmp_p
     succeeded(ctl("backup", folder, node=shards.leader(0), env=on_raft_ports(shards.servers)[1]))
     spoil(shards, keys)
     second = shards.leader(1)
-    with restoring(shards, folder):
+    with restoring(shards, folder) as process:
         wait_until("the second shard is fenced", lambda: second.status().get("state") == "fenced", pause=0.005)
+        assert pathlib.Path(f"/proc/{process.pid}/oom_score_adj").read_text() == "1000\n"
     second.kill()
     assert b"restore" not in (second.folder / "recovery-job").read_bytes(), "the job is encrypted"
     shutil.rmtree(folder)
@@ -114,6 +116,22 @@ def test_an_unfinished_restore_names_its_obstacle_and_admits_no_plain_recovery(s
     output = recover(shards.servers, "--from", folder)
     assert "found the restore" in output and "plan for" not in output
     assert values(shards, keys) == {b"saved"}
+
+
+@pytest.mark.slow
+def test_later_shards_merge_their_surviving_keys_while_others_restart(start_shards, folder):
+    shards = start_shards(1, 1)
+    for _ in range(2):
+        shards.add_shard(shards.new_cluster(1))
+    shards.migrate(0, 1, 6000, 10999)
+    shards.migrate(0, 2, 11000, 16383)
+    keys = save_and_spoil(shards, folder)
+    # Another cluster's backup covers all shards. This one lacks the upper slots, which keep their keys.
+    other = start_shards(2, 1)
+    succeeded(ctl("backup", "--local", folder / "other", node=other.leader(0)))
+    assert "shard 3: generation 2 serves" in recover(shards.servers, "--from", folder / "other")
+    assert shards.leader(0).command("GET", keys[0]) is None
+    assert shards.leader(2).command("GET", keys[2]) == b"spoiled"
 
 
 @pytest.mark.slow
