@@ -2,6 +2,7 @@
 import contextlib
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import time
@@ -51,10 +52,13 @@ def holds_job(node):
 
 @contextlib.contextmanager
 def restoring(shards, folder):
-    """Runs a restore of all shards. The end of the block kills kiwi-ctl."""
+    """Runs a restore of all shards. The block begins once the plan is made, and its end kills kiwi-ctl."""
     words, env = on_raft_ports(shards.servers, "recover", "--yes", "--from", folder)
-    with subprocess.Popen(ctl_command(*words), env=os.environ | env, stdin=subprocess.DEVNULL) as process:
+    with subprocess.Popen(ctl_command(*words), env=os.environ | env, stdin=subprocess.DEVNULL,
+                          stdout=subprocess.PIPE, text=True) as process:
         try:
+            # A plan leaves out a node that is already down, and that node then needs an operator.
+            assert any(re.fullmatch(r"plan \w+\n", line) for line in process.stdout)
             yield process
         finally:
             process.kill()
