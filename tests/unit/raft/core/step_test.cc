@@ -108,7 +108,7 @@ TEST_F(StepTest, RefusesSecondLeaderInOneTerm) {
     log.Persist(ready);
     node->OnPersisted(ready.number);
   }
-  EXPECT_EQ(node->Step(Append(1)).code(), StatusCode::kInvalidArgument);
+  EXPECT_EQ(node->Step(Append(1)).code(), StatusCode::kCorruption);
   EXPECT_EQ(node->role(), Role::kLeader);
 }
 
