@@ -158,7 +158,7 @@ def test_a_power_cut_during_the_copying_ends_the_job(start_cluster):
         crash_machine(node, "three")
     for node in nodes:
         wait_until("the node drops the job", lambda n=node: not (n.folder / "recovery-job").exists())
-        wait_until("it advises a recovery", lambda n=node: TOLD in str(n.ask("GET", "kept")))
+        wait_until("it advises a recovery", lambda n=node: TOLD in n.status().get("write_fault", ""))
     recover(nodes)
     assert cluster.wait_serving().ask("GET", "kept") == b"yes"
 
