@@ -160,7 +160,8 @@ Result<bool> ShouldStore(const NodeView& self, const Job* held, const Job& offer
   if (part == nullptr) return Status(StatusCode::kInvalidArgument, "the node has another address");
   const JobPart* const own = held != nullptr ? part_of(*held) : nullptr;
   if (IsSuperseded(*part, self) || (own != nullptr && own->generation() > part->generation()))
-    return Status(StatusCode::kInvalidArgument, "the node knows of another recovery");
+    return Status(StatusCode::kInvalidArgument,
+                  "another recovery has ended the generation of this plan");
   return !HasBegun(*part, self) && (own == nullptr || own->generation() < part->generation() ||
                                     held->revision < offered.revision);
 }
