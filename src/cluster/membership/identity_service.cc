@@ -246,7 +246,10 @@ void IdentityService::UpdateGate(const NodeView& self) {
                ", and its own cluster is empty; if that was created by mistake, stop this node, "
                "empty its data directory, and start it again"};
   }
-  if (now.state != State::kServing && !job_note_.empty()) now = {now.state, job_note_};
+  // A job replaces the advice, which would start another recovery. Damage must still be named,
+  // because it may be the reason why the job makes no progress.
+  if (now.state != State::kServing && !job_note_.empty())
+    now = {now.state, self.damage.empty() ? job_note_ : job_note_ + "; " + self.damage};
   if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
   local_.gate->Set(request::ClientGate::kIdentity, now);
