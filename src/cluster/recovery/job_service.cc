@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "cluster/recovery/plan.h"
+#include "datadir/data_dir.h"
 #include "datadir/small_file.h"
 #include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
@@ -43,6 +44,11 @@ uint64_t FileBytes(const std::string& path) {
 
 bool IsBlocked(const Status& activity) {
   return activity.code() == StatusCode::kFailedPrecondition;
+}
+
+bool HasBegunAnyPart(const identity::Job& job, const identity::NodeView& self) {
+  return std::ranges::any_of(job.parts,
+                             [&self](const auto& part) { return identity::HasBegun(part, self); });
 }
 
 std::string DescribeJob(const identity::Job& job, const Status& activity) {
@@ -90,8 +96,14 @@ void JobService::Load() {
     (void)storage::RemoveAll(path_);
     return;
   }
+  // The data directory keeps the staged file while there is a job. A crash may have left the file
+  // behind although the node already has its data.
+  datadir::DataDir& disk = local_.engine->disk();
+  const identity::NodeView self = local_.engine->Describe({});
+  if (HasBegunAnyPart(stored->job, self) && self.disk == identity::Disk::kIntact)
+    (void)disk.staged().Remove();
   // A file that has become unreadable is removed, and the job then reports it as gone.
-  (void)local_.engine->disk().RefreshStaged();
+  (void)disk.RefreshStaged();
   identity_.NoteJob(DescribeJob(stored->job, {}));
   MutexLock lock(mu_);
   held_ = std::make_shared<const Stored>(*std::move(stored));
@@ -157,8 +169,7 @@ void JobService::Drop(const std::shared_ptr<const Stored>& stored, const identit
   MutexLock file_lock(file_mu_);
   if (held() != stored) return;
   (void)Replace(nullptr);
-  const bool finished = std::ranges::any_of(
-      stored->job.parts, [&self](const auto& part) { return identity::HasBegun(part, self); });
+  const bool finished = HasBegunAnyPart(stored->job, self);
   KIWI_LOG(kInfo, "the recovery job is over job=\"{}\" finished={}", stored->job.title, finished);
   MutexLock lock(mu_);
   if (finished && stored->job.automatic && identity::IsInService(self))
