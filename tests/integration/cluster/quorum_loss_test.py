@@ -136,15 +136,17 @@ def test_a_plan_that_has_waited_does_not_end_a_later_generation(node):
 def test_a_majority_that_may_have_lost_the_end_of_its_log_continues(start_cluster):
     cluster = start_cluster({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
     ok(cluster.wait_serving().command("SET", "key", 1))
-    ok(cluster.leader().command("RAFT.CHECKPOINT"))
+    majority = [cluster.leader(), cluster.followers()[0]]
+    ok(majority[0].command("RAFT.CHECKPOINT"))
     for server in cluster.servers:
         server.kill()
-    for server in cluster.servers:
+    # With all voters back, the nodes would recover by themselves.
+    for server in majority:
         server.args["fault.boot-id"] = "two"
         server.start(wait=False)
-    wait_until("all nodes answer", lambda: all(server.status() for server in cluster.servers))
-    assert "loses" in recover(cluster.servers)
-    assert cluster.wait_serving().command("GET", "key") == b"1"
+    wait_until("the majority answers", lambda: all(server.status() for server in majority))
+    assert "loses" in recover(majority)
+    wait_until("the key is back", lambda: majority[1].ask("GET", "key") == b"1")
 
 
 @pytest.mark.slow

@@ -86,6 +86,8 @@ class Operator:
         self.ctl(leader, "archive", archive, "--once")
         assert leader.command("FLUSHALL") == "OK"
         self.ctl(leader, "archive", archive, "--once")
+        if self.shard:
+            archive /= f"shard-{self.shard[1]}"
         position = self.ctl(leader, "log", archive, "--match", "flushall").split()[0]
         recover([leader], "--from", archive, "--until-index", position)
 
