@@ -136,6 +136,8 @@ void BackupFetches::DropIdle() {
 
 void Backups::AddStats(metrics::Report& out) {
   saver.AddStats(out);
+  metrics::Rows(out, metrics::kInfoRaft)
+      .Field("archived_index", engine.node().persister().archived());
   const metrics::Rows rows(out, metrics::kPageStorage);
   if (!rows) return;
   rows.Gauge({"kiwi_last_backup_timestamp_seconds",

@@ -2,6 +2,8 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <functional>
+#include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -10,11 +12,19 @@
 #include "backup/manifest.h"
 #include "cluster/recovery/survey.h"
 #include "cluster/shards/log/shard_state.h"
+#include "raft/identity/view.h"
 
 namespace kiwi::backup {
 namespace {
 
 constexpr std::string_view kShardFolderPrefix = "shard-";
+
+// A folder that an operator has renamed, for example to `shard-2.damaged`, is no longer a part of
+// the archive.
+bool IsShardFolderName(std::string_view name) {
+  return name.starts_with(kShardFolderPrefix) &&
+         name.find_first_not_of("0123456789", kShardFolderPrefix.size()) == std::string_view::npos;
+}
 
 // Works like IsArchive, but reports the failure of a bucket.
 Result<bool> HoldsArchive(const std::string& path) {
@@ -53,6 +63,44 @@ Result<std::vector<ListedOrigin>> ListOrigins(const std::vector<std::string>& pa
   return origins;
 }
 
+// Returns true if `generation` began in an earlier second than `unix_ms`.
+bool BeganBefore(uint64_t generation, int64_t unix_ms) {
+  constexpr int kTimeShift = identity::kGenerationRandomBits + identity::kGenerationCounterBits;
+  return std::cmp_less(generation >> kTimeShift, unix_ms / 1000);
+}
+
+// Loads the archive in *path. If a time is before its first backup, loads the earlier generation
+// that was running at that time instead, and stores its folder in *path.
+Result<shards::ShardState> LoadGenerationAt(
+    const Target& until, FunctionRef<Result<shards::ShardState>(const Origin&)> load,
+    std::string* path) {
+  Result<shards::ShardState> state = load({.path = *path, .until = until});
+  if (state.status().code() != StatusCode::kNotFound || !until.unix_ms) return state;
+  const Result<Manifest> current = ReadManifest(*path);
+  if (!current.ok()) return state;
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> folders, ListEarlierArchives(*path));
+  std::map<uint64_t, std::string, std::greater<>> newest_first;
+  for (const std::string& folder : folders) {
+    const Result<Manifest> manifest = ReadManifest(folder);
+    if (manifest.ok()) newest_first[manifest->generation] = folder;
+    if (manifest.status().code() == StatusCode::kNetwork) return manifest.status();
+  }
+  uint64_t successor = current->generation;
+  for (const auto& [generation, folder] : newest_first) {
+    Result<shards::ShardState> earlier = load({.path = folder, .until = until});
+    // The end of a generation must not stand in for a time at which its successor was running.
+    if (earlier.status().code() == StatusCode::kUnavailable &&
+        BeganBefore(successor, *until.unix_ms))
+      break;
+    if (earlier.status().code() != StatusCode::kNotFound) {
+      *path = folder;
+      return earlier;
+    }
+    successor = generation;
+  }
+  return state;
+}
+
 }  // namespace
 
 std::string ShardArchivePath(const std::string& dir, shards::ShardId shard) {
@@ -69,8 +117,7 @@ Result<std::vector<std::string>> ListShardArchives(const std::string& path) {
   std::vector<std::string> folders = {path};
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListFolder(path));
   for (const std::string& name : names) {
-    if (name.starts_with(kShardFolderPrefix))
-      folders.push_back(path + (path.ends_with('/') ? "" : "/") + name);
+    if (IsShardFolderName(name)) folders.push_back(path + (path.ends_with('/') ? "" : "/") + name);
   }
   for (std::string& folder : folders) {
     KIWI_ASSIGN_OR_RETURN(const bool holds, HoldsArchive(folder));
@@ -87,7 +134,7 @@ void RankCopy(const shards::ShardState& state, shards::ShardId copy, shards::Slo
 
 Status ForEachOrigin(const std::vector<std::string>& paths, const Target& until,
                      FunctionRef<Result<shards::ShardState>(const Origin&)> load) {
-  KIWI_ASSIGN_OR_RETURN(const std::vector<ListedOrigin> origins, ListOrigins(paths));
+  KIWI_ASSIGN_OR_RETURN(std::vector<ListedOrigin> origins, ListOrigins(paths));
   if (until.position && origins.size() > 1) {
     return {StatusCode::kInvalidArgument,
             "each shard has its own log positions: give --until-time, or name one shard's "
@@ -97,8 +144,8 @@ Status ForEachOrigin(const std::vector<std::string>& paths, const Target& until,
   Status skipped;
   bool reached = false;
   shards::SlotSet held;
-  for (const auto& [path, may_be_newer] : origins) {
-    Result<shards::ShardState> state = load({.path = path, .until = until});
+  for (auto& [path, may_be_newer] : origins) {
+    Result<shards::ShardState> state = LoadGenerationAt(until, load, &path);
     if (origins.size() == 1) return state.status();
     reached = reached || state.ok();
     if (state.status().code() == StatusCode::kUnavailable && !until.empty()) {

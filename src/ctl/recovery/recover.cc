@@ -30,6 +30,7 @@
 #include "base/random.h"
 #include "cluster/recovery/plan.h"
 #include "cluster/recovery/survey.h"
+#include "cluster/shards/core/generation.h"
 #include "cluster/shards/core/state.h"
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
@@ -98,6 +99,8 @@ class Sources {
  private:
   explicit Sources(const RecoverOptions* options) : options_(options) {}
   Result<SourceFile> ReadFile(const std::string& origin, const backup::Target& until);
+  // Fails if the files name a shard whose slots none of them holds.
+  Status CheckNoShardIsMissing() const;
   // Returns the only source file, opened, if the shard can start from it unchanged. Otherwise
   // returns null.
   Result<std::unique_ptr<storage::FileReader>> OpenIfReady(const SlotSources& slots) const;
@@ -183,7 +186,8 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   sources.whole_ = paths != options.from;  // A backup of all shards has been expanded.
   for (const std::string& from : options.from) {
     KIWI_ASSIGN_OR_RETURN(const auto archives, backup::ListShardArchives(from));
-    sources.whole_ |= archives.size() > 1;
+    // Only the archive of a cluster has subfolders, even if just one of them is left.
+    if (!archives.empty() && archives.back().size() > from.size()) sources.whole_ = true;
   }
   if (options.empty || !paths.empty()) {
     KIWI_ASSIGN_OR_RETURN(sources.scratch_, ScratchDir::Create());
@@ -202,7 +206,33 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
     return sources.files_.emplace_back(std::move(file)).state;
   };
   KIWI_RETURN_IF_ERROR(backup::ForEachOrigin(paths, until, read));
+  if (sources.whole_ && options.shard == 0) KIWI_RETURN_IF_ERROR(sources.CheckNoShardIsMissing());
   return sources;
+}
+
+Status Sources::CheckNoShardIsMissing() const {
+  std::vector<shards::ShardState> states;
+  std::vector<shards::ShardId> accounted = options_->lost;
+  SlotSet held;
+  std::string each;
+  for (const SourceFile& file : files_) {
+    states.push_back(file.state);
+    accounted.push_back(file.meta.membership.shard);
+    held = held | recovery::SlotsHeld(file.state);
+    each += " --from " + (file.origin == options_->from.front() && file.path != file.origin
+                              ? backup::ShardArchivePath(file.origin, accounted.back())
+                              : file.origin);
+  }
+  const shards::Directory directory = shards::NewestDirectory(states);
+  for (const shards::ShardInfo& shard : directory.shards) {
+    if (std::ranges::count(accounted, shard.id) != 0 ||
+        held.Contains(directory.slots.SlotsOf(shard.id)))
+      continue;
+    return {StatusCode::kInvalidArgument,
+            fmt::format("{} lacks shard {}: put it back, or restore only the other shards with{}",
+                        fmt::join(options_->from, " with "), shard.id, each)};
+  }
+  return {};
 }
 
 Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Target& until) {
@@ -521,6 +551,7 @@ class Recovery {
     for (const ShardPlan& part : parts) planned_ = planned_ | part.owned;
     if (replaces_keys()) facts_ += planned_.ToString();
     DescribeLeftSlots(shards);
+    WarnOfLeftShards();
     if (!unfinished_.empty())
       ShowLine("note", "this replaces " + unfinished_ + ", which is unfinished");
     KIWI_RETURN_IF_ERROR(AskConsent());
@@ -680,8 +711,6 @@ class Recovery {
   Status CheckInitialMember(const identity::NodeView& node, const raft::Membership& group) const {
     const bool sharded = group.shard != shards::kFirstShard || cluster_.groups.size() > 1;
     for (const SourceFile& file : sources_.files()) {
-      KIWI_RETURN_IF_ERROR(
-          raft::CheckFeatureLevel(file.meta.membership.FeatureLevel(), node.self.feature_level));
       if (sharded && file.has_other_databases)
         return RefuseRecovery(file.origin +
                               " has keys outside of database 0, which shards do not serve");
@@ -708,6 +737,25 @@ class Recovery {
     part->slots.kept = part->slots.kept | retained;
     if (replaces_keys()) part->arriving = arriving - owned;
     part->ceded = held - arriving - owned;
+    return CheckFeatureLevels(*part);
+  }
+
+  // Fails if a node cannot read a file that its shard starts from. Other files do not matter,
+  // because the shards are at different feature levels during an upgrade.
+  Status CheckFeatureLevels(const ShardPlan& part) const {
+    const std::vector<SourceFile>& files = sources_.files();
+    const auto is_own = [&part](const SourceFile& file) {
+      return file.meta.membership.shard == part.group().shard;
+    };
+    const bool has_own = std::ranges::any_of(files, is_own);
+    for (size_t i = 0; i < files.size(); ++i) {
+      if (has_own && !is_own(files[i]) && part.slots.of_file[i].empty()) continue;
+      for (const identity::Surveyed& node : part.plan.initial_members) {
+        KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(files[i].meta.membership.FeatureLevel(),
+                                                     node.view->self.feature_level)
+                                 .WithContext(node.address.ToString()));
+      }
+    }
     return {};
   }
 
@@ -864,6 +912,14 @@ class Recovery {
     if (left.empty()) return;
     AddLine("leaves", "the slots " + left.ToString() +
                           ", which other shards own now; --shard restores them there");
+  }
+
+  void WarnOfLeftShards() const {
+    if (options_.from.empty() || options_.shard != 0) return;
+    for (const auto& [id, group] : cluster_.groups) {
+      if (IsWanted(id, group) || std::ranges::count(options_.lost, id) != 0) continue;
+      PrintWarning(ShardName(id) + " is not restored, because no --from has its data");
+    }
   }
 
   void DescribeUsers(const ShardPlan& part) {

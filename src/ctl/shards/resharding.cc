@@ -409,12 +409,33 @@ Status CheckSettled(const Shard& shard) {
                                      : "gets no slots, because it is full or unhealthy")};
 }
 
+// Waits until the archiver, if the shard has one, has stored all of its entries. They cannot be
+// fetched after the removal, and a restore to an earlier time needs them.
+Status AwaitArchived(DirectoryClient* directory, const Shard& shard) {
+  const int64_t deadline_ns =
+      directory->clock()->MonotonicNs() + directory->options().timeout_ms * 1'000'000;
+  KIWI_ASSIGN_OR_RETURN(Value status, directory->Send(shard, {"RAFT.STATUS"}));
+  const int64_t goal = status["commit_index"].number();
+  while (status["archived_index"].number() != 0 && status["archived_index"].number() < goal) {
+    if (directory->clock()->MonotonicNs() > deadline_ns) {
+      return {StatusCode::kUnavailable,
+              fmt::format("the archive lacks the last writes of {}: run kiwi-ctl archive, or, if "
+                          "the archiver is gone for good, RAFT.ARCHIVE FORGET on the shard's nodes",
+                          shard.Label())};
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(kPollMinMs));
+    KIWI_ASSIGN_OR_RETURN(status, directory->Send(shard, {"RAFT.STATUS"}));
+  }
+  return {};
+}
+
 Status Drain(DirectoryClient* directory, shards::ShardId id) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, id));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   const Shard* const shard = topology.Find(id);
   if (shard == nullptr) return {};
   KIWI_RETURN_IF_ERROR(CheckSettled(*shard));
+  if (shard->ok && shard->archived) KIWI_RETURN_IF_ERROR(AwaitArchived(directory, *shard));
   return directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status();
 }
 

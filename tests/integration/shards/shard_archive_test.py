@@ -5,7 +5,7 @@ from time import sleep
 
 import pytest
 
-from testing.ctl import Background, ctl, recover, refusal, succeeded
+from testing.ctl import Background, ctl, recover, refusal, succeeded, try_recover
 from testing.resp import ok
 from testing.shards import raft_address, shard_status, start_uninitialized
 from testing.wait import wait_until
@@ -74,6 +74,52 @@ def test_every_command_takes_the_archive_of_all_shards(start_shards, start_node,
     assert "lacks shard 2" in refusal(ctl("check", archive))
 
 
+@pytest.mark.slow
+def test_a_time_selects_the_generation_of_each_shard(start_shards, archive):
+    shards = start_shards(2)
+    first = shards.servers[0]
+    catch_up(shards, archive)
+    fill(shards)
+    pass_a_millisecond()
+    ok(first.command("FLUSHALL"))  # Shard 2 is idle, so its first generation ends before that time.
+    catch_up(shards, archive)
+    time = re.search(r"time=(\S+)", succeeded(ctl("log", archive, "--command", "flushall")))[1]
+
+    recover(shards.servers, "--shard", 2, "--empty")
+    catch_up(shards, archive)
+    succeeded(ctl("restore", archive, "--match", "*", "--until-time", time, node=first))
+    assert contents(shards) == KEYS
+    for _ in range(2):
+        for server in shards.servers:
+            ok(server.command("FLUSHALL"))
+        catch_up(shards, archive)
+        assert "shard-2/generation-1" in recover(shards.servers, "--from", archive, "--until-time", time)
+        assert contents(shards) == KEYS
+
+
+def test_an_archive_that_lacks_a_shard_is_not_restored_in_silence(start_shards, archive):
+    shards = start_shards(2)
+    catch_up(shards, archive)
+    (archive / "shard-2").rename(archive / "shard-2.damaged")
+    said = refusal(try_recover(shards.servers, "--yes", "--from", archive))
+    assert "lacks shard 2" in said and f"--from {archive}/shard-1" in said
+    assert "shard 2 is not restored" in try_recover(shards.servers, "--from", archive / "shard-1").stderr
+    catch_up(shards, archive)
+    assert (archive / "shard-2" / "manifest").exists()
+
+
+@pytest.mark.slow
+def test_a_shard_is_removed_only_after_its_last_writes_are_archived(start_shards, archive):
+    shards = start_shards(2)
+    first = shards.servers[0]
+    catch_up(shards, archive)
+    wait_until("it is reported", lambda: shard_status(first)["shards"][1]["archived"])
+    fill(shards)
+    assert "lacks the last writes of shard 2" in refusal(ctl("--timeout", 3, "shard", "remove", "--yes", 2, node=first))
+    wait_until("it is removed", lambda: catch_up(shards, archive)
+               and ctl("--timeout", 3, "shard", "remove", "--yes", 2, node=first).returncode == 0)
+
+
 def test_keys_return_from_a_backup_of_shards_after_their_slots_have_moved(start_shards, tmp_path):
     shards = start_shards(2)
     fill(shards)
@@ -124,7 +170,8 @@ def test_the_archiver_follows_added_recovered_and_removed_shards(start_shards, s
 
         recover(shards.servers, "--shard", 2, "--from", archive / "shard-2")
         wait_until("the new generation is archived", lambda: archiver.said().count("shard 2: stored a backup") == 2)
-        assert "generation-1" in refusal(ctl("restore", archive, "--match", "*", "--until-time", split, node=first))
+        succeeded(ctl("restore", archive, "--match", "key0", "--until-time", split, node=first))
+        assert shards.command("GET", "key0") == b"changed"
         recovered = mark(shards, archive, 1, "after-the-recovery")
 
         succeeded(ctl("shard", "remove", "--yes", 2, node=first))
