@@ -46,8 +46,8 @@ constexpr health::Kind kSecondLeader = {
     "stop the node whose disk was put back from a copy, and run kiwi-ctl replace ID"};
 constexpr health::Kind kForeignCaller = {
     "foreign-caller", Severity::kDegraded, kNoEffect,
-    "if this node should belong to the caller, stop it and empty its data directory; otherwise "
-    "remove this address from the other cluster"};
+    "if nodes have moved, run kiwi-ctl address; if this node has only inherited its address, "
+    "remove that from the other cluster; if its own cluster is a mistake, follow the runbook"};
 
 constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
                                    "enlarge the disk, or remove other files"};

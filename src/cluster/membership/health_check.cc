@@ -332,8 +332,8 @@ void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& 
              ? "this node has lost data on its disk, and waits for a majority of intact members to "
                "elect a leader that repairs it"
          : status.log_maybe_truncated ? "this node's machine has crashed with unsynced writes, so "
-                                        "it does not vote; once all "
-                                        "voters run with intact disks, they recover by themselves"
+                                        "it does not vote; once all voters run with intact disks "
+                                        "at their old addresses, they recover by themselves"
                                       : "no leader is known"),
       {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms});
   list_.Check(kCatchingUp, If(in_service && !caught_up && !loading && !no_quorum,

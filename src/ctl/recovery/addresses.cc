@@ -189,6 +189,11 @@ Status SendIntroduction(identity::Nodes& nodes, const RunningMembers& members) {
 Status CheckReconnected(const Surveyed& node, const RunningMembers& members) {
   const std::string at = node.address.ToString();
   if (!node.view) return {StatusCode::kBusy, at + " does not answer: " + node.error};
+  if (node.view->leader == raft::kNoNode && node.view->maybe_short) {
+    return {StatusCode::kBusy,
+            at + " has no leader, and may have lost writes in a crash; if most voters have, pass "
+                 "the same addresses to kiwi-ctl recover, and then repeat this command"};
+  }
   if (node.view->leader == raft::kNoNode)
     return {StatusCode::kBusy, at + " has no leader; most voters of its shard must answer"};
   if (const identity::Condition check_in = ShardPartOf(*node.view).condition;
