@@ -51,6 +51,36 @@ bool HasBegunAnyPart(const identity::Job& job, const identity::NodeView& self) {
                              [&self](const auto& part) { return identity::HasBegun(part, self); });
 }
 
+// Returns true if the job waits for this node at an address that the node no longer has.
+bool HasMovedAway(const identity::Job& job, const identity::NodeView& self) {
+  const auto awaits_it = [&self](const identity::JobPart& part) {
+    return identity::SameShard(self.membership, part.fence.successor) &&
+           !identity::IsSuperseded(part, self) && !identity::HasBegun(part, self);
+  };
+  return !job.PartOf(identity::AddressOf(self.self)) && std::ranges::any_of(job.parts, awaits_it);
+}
+
+// Returns false if the job has other nodes than its first runner, and none of them holds it.
+Result<bool> HasSpread(identity::Nodes& nodes, const identity::Job& job) {
+  Result<bool> spread = true;
+  for (const identity::JobPart& part : job.parts) {
+    for (const Address& address : part.nodes) {
+      if (address == job.parts.front().nodes.front()) continue;
+      const Result<std::string> reply = nodes.Call(address, identity::ReadJob{});
+      const auto status = reply.ok() ? Decode<identity::JobStatus>(*reply) : std::nullopt;
+      if (!status) {
+        spread = Status(StatusCode::kBusy, address.ToString() + " does not answer");
+      } else if (status->job &&
+                 status->job->parts.front().generation() == job.parts.front().generation()) {
+        return true;
+      } else if (spread.ok()) {
+        spread = false;
+      }
+    }
+  }
+  return spread;
+}
+
 std::string DescribeJob(const identity::Job& job, const Status& activity) {
   if (IsBlocked(activity)) {
     return fmt::format("{} has stopped, because {}; {}", job.title, activity.message(),
@@ -108,6 +138,7 @@ void JobService::Load() {
   MutexLock lock(mu_);
   held_ = std::make_shared<const Stored>(*std::move(stored));
   activity_ = {StatusCode::kBusy, "this node has restarted"};
+  loaded_ = held_;
 }
 
 Status JobService::Start() {
@@ -238,6 +269,9 @@ void JobService::Tick() {
   const identity::Job& job = stored->job;
   const identity::NodeView self = identity_.View();
   const Address address = identity::AddressOf(self.self);
+  // Without the job, the node would advise a plain recovery, which brings the old data back.
+  if (HasMovedAway(job, self))
+    return SetActivity(job, {StatusCode::kFailedPrecondition, "this node's address has changed"});
   if (identity::IsOver(self, job, /*part_finished=*/activity.ok() || IsBlocked(activity)))
     return Drop(stored, self);
   const size_t index = job.PartOf(address).value();
@@ -259,6 +293,16 @@ Status JobService::Run(const std::shared_ptr<const Stored>& stored, size_t index
   if (stored->record)
     return identity::AdvancePart(nodes, job, index, &*stored->record, kJobEntropy,
                                  [](identity::RecoveryPlan&) { return Status(); });
+  // If this node went down before any other knew of the job, the cluster has served on without a
+  // sign of it. The job must not undo those writes now.
+  if (index == 0 && stored == loaded_) {
+    KIWI_ASSIGN_OR_RETURN(const bool spread, HasSpread(nodes, job));
+    loaded_.reset();
+    if (!spread) {
+      Drop(stored, identity_.View());
+      return {};
+    }
+  }
   if (index == 0) KIWI_RETURN_IF_ERROR(identity::SpreadJob(nodes, job));
   const auto prepare = [&](identity::RecoveryPlan& plan) -> Status {
     KIWI_RETURN_IF_ERROR(PrepareRecord(nodes, job, index, plan));

@@ -68,6 +68,8 @@ class JobService {
   Status activity_ KIWI_GUARDED_BY(mu_);
   // When an automatic recovery has ended on this node, on the monotonic clock.
   std::optional<int64_t> recovered_ns_ KIWI_GUARDED_BY(mu_);
+  // The job that Load has read, until thread_ has checked that other nodes know of it.
+  std::shared_ptr<const Stored> loaded_;
   int64_t plan_at_ns_ = 0;  // When thread_ next considers an automatic recovery.
   ServiceThread thread_;
 };

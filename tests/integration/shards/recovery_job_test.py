@@ -12,6 +12,7 @@ import pytest
 from testing.cluster import wait_condition
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
+from testing.ports import free_port
 from testing.resp import ok
 from testing.server import FAULTS, PROCESS_SECONDS
 from testing.wait import wait_until
@@ -136,6 +137,44 @@ def test_later_shards_merge_their_surviving_keys_while_others_restart(start_shar
     assert "shard 3: generation 2 serves" in recover(shards.servers, "--from", folder / "other")
     assert shards.leader(0).command("GET", keys[0]) is None
     assert shards.leader(2).command("GET", keys[2]) == b"spoiled"
+
+
+@pytest.mark.slow
+def test_a_node_that_moves_during_a_restore_keeps_the_job(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    second = shards.leader(1)
+    with restoring(shards, folder):
+        wait_until("the second shard is fenced", lambda: second.status().get("state") == "fenced", pause=0.005)
+        second.kill()
+    second.args["raft.port"] = free_port()
+    second.start(wait=False)
+    wait_until("it names the obstacle", lambda: "address has changed" in str(second.ask("GET", keys[1])))
+    assert "is unfinished" in refusal(try_recover(shards.servers, "--timeout", 1, "--yes"))
+    recover(shards.servers, "--from", folder)
+    assert values(shards, keys) == {b"saved"}
+
+
+@pytest.mark.slow
+def test_a_job_that_no_other_node_knows_ends_with_its_runner(cluster, folder):
+    succeeded(ctl("backup", folder, node=cluster.wait_serving()))
+    # Only one node at a time can store a job, so the runner cannot spread it.
+    for runner in cluster.servers:
+        others = [node for node in cluster.servers if node is not runner]
+        for node in others:
+            (node.folder / "recovery-job").mkdir()
+        assert try_recover(cluster.servers, "--timeout", 1, "--yes", "--from", folder).returncode != 0
+        if holds_job(runner):
+            runner.kill()
+        for node in others:
+            (node.folder / "recovery-job").rmdir()
+        if not runner.alive():
+            break
+    assert holds_job(runner)
+    wait_until("the others take a write", lambda: others[0].ask("SET", "later", "kept") == "OK")
+    runner.start(wait=False)
+    wait_until("the runner has dropped the job", lambda: not holds_job(runner))
+    wait_until("the runner serves the write", lambda: runner.ask("GET", "later") == b"kept")
 
 
 @pytest.mark.slow
