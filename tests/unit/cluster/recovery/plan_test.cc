@@ -17,7 +17,7 @@ namespace kiwi::recovery {
 namespace {
 
 // Shard 1 has a leader, and all machines of shard 2 have crashed.
-class AutomaticJobTest : public testing::Test, public identity::Nodes {
+class AutomaticJobTest : public ::testing::Test, public identity::Nodes {
  public:
   uint64_t operator()() { return random_.Next(); }
 
