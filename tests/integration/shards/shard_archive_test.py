@@ -103,7 +103,7 @@ def test_an_archive_that_lacks_a_shard_is_not_restored_in_silence(start_shards, 
     (archive / "shard-2").rename(archive / "shard-2.damaged")
     said = refusal(try_recover(shards.servers, "--yes", "--from", archive))
     assert "lacks shard 2" in said and f"--from {archive}/shard-1" in said
-    assert "shard 2 is not restored" in try_recover(shards.servers, "--from", archive / "shard-1").stderr
+    assert "shard 2 is not restored" in try_recover(shards.servers, "--from", archive / "shard-1").stdout
     catch_up(shards, archive)
     assert (archive / "shard-2" / "manifest").exists()
 
