@@ -213,7 +213,7 @@ struct Request {
   std::string url;
   TextMap query = {};
   TextMap headers = {};
-  std::string_view body = "";
+  std::string_view body;
 };
 
 struct Response {
@@ -346,7 +346,8 @@ Result<Response> SendOnce(const Request& request) {
   if (request.method.starts_with('P')) {
     curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE,
                      static_cast<curl_off_t>(request.body.size()));
-    curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request.body.data());
+    // With a null pointer, libcurl would read the body from the standard input.
+    curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request.body.empty() ? "" : request.body.data());
   }
   curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request.method.c_str());
   curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, OnBody);
