@@ -809,17 +809,20 @@ class CommandLine {
 
   void AddCreateAndReplace() {
     CLI::App* const create = AddOnRaftPorts(
-        "create", "Bootstrap a cluster from uninitialized nodes, if none exists", [this] {
-          return RunOffline([this] { return CreateCluster(raft_, file_, record_only_, yes_); });
-        });
+        "create", "Bootstrap a cluster from uninitialized nodes, if none exists",
+        [this] { return RunOffline([this] { return CreateCluster(raft_, create_, yes_); }); });
     create
-        ->add_option("--record", file_,
+        ->add_option("--record", create_.record_file,
                      "Save the bootstrap record here, to prevent a second bootstrap")
         ->option_text("FILE");
     create
-        ->add_flag("--record-only", record_only_,
+        ->add_flag("--record-only", create_.record_only,
                    "Only write the record file; do not change any node")
         ->needs("--record");
+    create
+        ->add_option("--shards", create_.shards,
+                     "Divide the named nodes, in their order, into this many shards")
+        ->option_text("N");
 
     CLI::App* const replace =
         Add(&app_, "replace", "Fence a member's disk and replace it with a new one", [this] {
@@ -1162,7 +1165,7 @@ class CommandLine {
   bool drop_unloadable_keys_ = false;
   RaftAccessOptions raft_;
   bool uses_raft_ports_ = false;
-  bool record_only_ = false;
+  CreateOptions create_;
   RecoverOptions recover_;
   std::string poison_position_;
   LocalClusterOptions local_{.server = SiblingProgram("kiwi-server")};

@@ -9,12 +9,14 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
+#include <span>
 #include <utility>
 
 #include "base/random.h"
 #include "config/file.h"
 #include "ctl/output.h"
 #include "ctl/progress.h"
+#include "ctl/shards/resharding.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/job.h"
 #include "storage/fs/filesystem.h"
@@ -241,21 +243,60 @@ Status ConfirmCreate(const RaftAccess& access) {
       /*yes=*/false);
 }
 
-}  // namespace
+// Returns an error unless the nodes of the later shards are uninitialized. Otherwise their cluster
+// has only lost its first shard, and a new one must not take that shard's addresses.
+Status CheckLaterShards(std::span<const Surveyed> nodes) {
+  for (const Surveyed& node : nodes) {
+    const std::string at = node.address.ToString();
+    if (!node.view) return {StatusCode::kBusy, at + " does not answer (" + node.error + ")"};
+    if (node.view->uninitialized()) continue;
+    return {StatusCode::kBusy, at + " belongs to a cluster whose first shard has lost its data; "
+                                    "unless it is a cache, run kiwi-ctl recover"};
+  }
+  return {};
+}
 
-Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
-                     bool record_only, bool yes) {
-  KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
+// Adds the shards after the first one, unless the cluster has them already.
+Status AddLaterShards(const RaftAccessOptions& options, const RaftAccess& access,
+                      size_t shard_size) {
+  // Take the client addresses from the nodes, because --node may name another cluster.
+  ClusterClientOptions first = options.cluster;
+  first.nodes.clear();
+  for (const Surveyed& node :
+       identity::Survey(*access.nodes, std::span(access.addresses).first(shard_size))) {
+    if (!node.view) continue;
+    const raft::Member& self = node.view->self;
+    first.nodes.push_back({self.client_host, self.ClientPort(first.connect.tls != nullptr)});
+  }
+  if (first.nodes.empty()) return {StatusCode::kUnavailable, "no node of shard 1 answers"};
+  DirectoryClient directory(first, &SystemClock());
+  for (size_t at = shard_size; at < options.addresses.size(); at += shard_size) {
+    const auto nodes = std::span(options.addresses).subspan(at, shard_size);
+    KIWI_RETURN_IF_ERROR(AddShard(&directory, std::vector(nodes.begin(), nodes.end()),
+                                  /*rebalance=*/false, /*dry_run=*/false));
+  }
+  return {};
+}
+
+// Bootstraps the cluster on the first `shard_size` addresses.
+Status CreateFirstShard(const RaftAccess& access, size_t shard_size, const CreateOptions& create,
+                        int64_t timeout_ms) {
+  const std::string& record_file = create.record_file;
   std::optional<JoinToken> record;
   if (!record_file.empty() && storage::Exists(record_file)) {
     KIWI_ASSIGN_OR_RETURN(record, ReadRecord(record_file));
   }
-  if (!yes && !record_only) KIWI_RETURN_IF_ERROR(ConfirmCreate(access));
+  const std::span<const Address> addresses = access.addresses;
   bool delivered = false;
-  return RetryWhileBusy(options.cluster.timeout_ms, [&]() -> Status {
-    const std::vector<Surveyed> nodes = identity::Survey(*access.nodes, access.addresses);
+  return RetryWhileBusy(timeout_ms, [&]() -> Status {
+    const std::vector<Surveyed> nodes =
+        identity::Survey(*access.nodes, addresses.first(shard_size));
     const Surveyed* const member = FindClusterMember(nodes);
-    if (member == nullptr && !delivered) KIWI_RETURN_IF_ERROR(identity::CheckListened(nodes));
+    if (member == nullptr && !delivered) {
+      KIWI_RETURN_IF_ERROR(identity::CheckListened(nodes));
+      KIWI_RETURN_IF_ERROR(
+          CheckLaterShards(identity::Survey(*access.nodes, addresses.subspan(shard_size))));
+    }
     if (!record) {
       KIWI_ASSIGN_OR_RETURN(record, member != nullptr ? SpentRecord(*member->view)
                                                       : identity::PlanBootstrap(nodes, 0, 1, [] {
@@ -263,7 +304,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
                                                         }));
       if (!record_file.empty()) KIWI_RETURN_IF_ERROR(WriteRecord(record_file, *record));
     }
-    if (record_only) return {};
+    if (create.record_only) return {};
     if (member != nullptr) {
       KIWI_RETURN_IF_ERROR(CheckFormed(nodes, *member, delivered));
       const std::string id = std::to_string(member->view->membership.cluster_id);
@@ -282,6 +323,22 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
     return {StatusCode::kBusy,
             delivered ? "the nodes have not restarted" : std::string(status.message())};
   });
+}
+
+}  // namespace
+
+Status CreateCluster(const RaftAccessOptions& options, const CreateOptions& create, bool yes) {
+  const size_t named = options.addresses.size();
+  if (create.shards == 0 || (create.shards > 1 && (named == 0 || named % create.shards != 0))) {
+    return {StatusCode::kInvalidArgument,
+            "with --shards, name the same number of Raft addresses for each shard"};
+  }
+  KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
+  if (!yes && !create.record_only) KIWI_RETURN_IF_ERROR(ConfirmCreate(access));
+  const size_t shard_size = access.addresses.size() / create.shards;
+  KIWI_RETURN_IF_ERROR(CreateFirstShard(access, shard_size, create, options.cluster.timeout_ms));
+  if (create.shards == 1 || create.record_only) return {};
+  return AddLaterShards(options, access, shard_size);
 }
 
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,

@@ -1,6 +1,7 @@
 // Creates a cluster and changes its members. No command here loses an acknowledged write.
 #pragma once
 
+#include <cstddef>
 #include <string>
 #include <vector>
 
@@ -9,17 +10,22 @@
 
 namespace kiwi::ctl {
 
-// Bootstraps a cluster of uninitialized nodes, and waits until it serves. Succeeds if the nodes
-// already form a cluster.
-//
-// If `record_file` is set, the bootstrap record is first saved there, as one line of text. If that
-// file already exists, its record is reused, so nodes that have lost their disks cannot bootstrap a
-// second cluster. If `record_only` is true, the function returns after saving the record. A job can
-// then store the file elsewhere, such as in a ConfigMap, before calling again.
-//
-// On a terminal, asks before it bootstraps, unless `yes` is set.
-Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
-                     bool record_only, bool yes);
+struct CreateOptions {
+  // If set, the bootstrap record is first saved in this file, as one line of text. If the file
+  // already exists, its record is reused, so nodes that have lost their disks cannot bootstrap a
+  // second cluster.
+  std::string record_file;
+  // Stop after saving the record. A job can then store the file elsewhere, such as in a ConfigMap,
+  // before calling again.
+  bool record_only = false;
+  // The addresses are divided, in their order, into this many shards of equal size.
+  size_t shards = 1;
+};
+
+// Bootstraps a cluster of uninitialized nodes, adds the shards that it lacks, and waits until it
+// serves. Succeeds if the nodes already form a cluster. It bootstraps only if the nodes of all
+// shards are uninitialized. On a terminal, it asks first, unless `yes` is set.
+Status CreateCluster(const RaftAccessOptions& options, const CreateOptions& create, bool yes);
 
 // Asks for confirmation, sends RAFT.NODE REPLACE with `args`, and waits until the new member has
 // the data. Also waits for the member's promotion to voter, unless the cluster already has enough
