@@ -64,6 +64,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
     : parts_(options, std::move(engine), config, clock, hooks) {
   if (options.cluster_enabled && parts_.cluster) {
     sharding_ = std::make_unique<shards::Sharding>(parts_.local_node(), &parts_.view);
+    parts_.recovery_job.healer().WatchShards([this] { return sharding_->MissesShard(); });
   } else if (parts_.cluster) {
     no_sharding_ = std::make_unique<shards::RefusingBus>(
         &parts_.cluster->transport().calls(), [this](const shards::Group& caller) {

@@ -27,6 +27,7 @@
 #include "keyspace/keyspace.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/cache.h"
 #include "raft/identity/sole_voter.h"
 #include "request/admission.h"
 #include "request/engine.h"
@@ -108,11 +109,11 @@ std::optional<bool> HasNoKeys(keyspace::Keyspace& keyspace) {
   return true;
 }
 
-// Returns true if this node belongs to a NodeSet and has been removed from the cluster. Such a node
-// asks to rejoin, because if the set shrinks and then grows again, the node's pod comes back with
-// its old volume.
+// Returns true if this former member asks to rejoin. A removed node does so if it belongs to a
+// NodeSet, because if the set shrinks and then grows again, the node's pod comes back with its old
+// volume.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
-  return self.removed && local.cluster->set().enabled();
+  return (self.removed && local.cluster->set().enabled()) || identity::RejoinsAfterFence(self);
 }
 
 // Returns the member that has the same address as the joining `node`, or null. Also compares
@@ -268,7 +269,10 @@ void IdentityService::Maintain() {
   const NodeView self = OwnView();
   UpdateGate(self);
   if (!remote_ || restarting_) return;
-  if (!self.uninitialized() && !AsksAgain(local_, self)) return Greet(self);
+  if (!self.uninitialized()) {
+    Greet(self);
+    if (!AsksAgain(local_, self)) return;
+  }
   // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block
   // the admin thread, which also stores each piece of the file.
   if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;

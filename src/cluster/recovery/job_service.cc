@@ -12,6 +12,7 @@
 #include "cluster/recovery/plan.h"
 #include "datadir/data_dir.h"
 #include "datadir/small_file.h"
+#include "raft/identity/cache.h"
 #include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
@@ -24,10 +25,14 @@ constexpr health::Kind kRecovering = {"recovering", health::Severity::kDegraded,
 constexpr health::Kind kRecovered = {
     "recovered-after-power-cut", health::Severity::kWarning, health::kNoEffect,
     "check the last writes before the crash; raft.fsync always prevents such a loss"};
+constexpr health::Kind kCacheEmptied = {
+    "cache-emptied", health::Severity::kWarning, health::kNoEffect,
+    "repeat recent changes of ACL users and of settings, and load the functions again"};
 
 constexpr int64_t kJobTickMs = 200;
 // A cluster must have been without a leader this long, because an election may still succeed.
 constexpr int64_t kLeaderlessNs = 2000 * kNsPerMs;
+constexpr int64_t kHealingJobNs = 10'000 * kNsPerMs;
 constexpr int64_t kRecoveredNoticeNs = int64_t{86'400'000} * kNsPerMs;
 
 constexpr datadir::SmallFileFormat kJobFormat{.name = "recovery job", .magic = "KIWI-JOB"};
@@ -95,7 +100,8 @@ std::string DescribeJob(const identity::Job& job, const Status& activity) {
 JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity)
     : local_(local),
       identity_(*identity),
-      path_(local.engine->disk().path() + "/" + datadir::kJobFileName) {
+      path_(local.engine->disk().path() + "/" + datadir::kJobFileName),
+      healer_(local, identity) {
   identity_.SetJobHandler([this](const identity::Request& request) -> Result<std::string> {
     const auto* const store = std::get_if<identity::StoreJob>(&request);
     if (store == nullptr) {
@@ -123,6 +129,11 @@ void JobService::Load() {
   Result<Stored> stored = read();
   if (!stored.ok()) {
     KIWI_LOG(kWarn, "dropping an unreadable recovery job error=\"{}\"", stored.status().message());
+    (void)storage::RemoveAll(path_);
+    return;
+  }
+  // A cache that has lost its membership must not revive a cluster that may have been created anew.
+  if (identity::IsHealingJob(stored->job) && !local_.engine->disk().identity().token) {
     (void)storage::RemoveAll(path_);
     return;
   }
@@ -182,7 +193,9 @@ Status JobService::Accept(identity::Job job) {
   const identity::JobPart& part = job.parts[job.PartOf(identity::AddressOf(self.self)).value()];
   KIWI_LOG(kWarn, "taking part in a recovery job=\"{}\" generation={}", job.title,
            identity::GenerationNumber(part.generation()));
-  if (job.automatic) {
+  if (identity::IsHealingJob(job)) {
+    KIWI_LOG(kWarn, "the cache has lost quorum, and drops its keys because they may be stale");
+  } else if (job.automatic) {
     KIWI_LOG(kWarn,
              "writes that no machine had synced before the crash may be lost, as raft.fsync allows "
              "last_index={}",
@@ -204,7 +217,8 @@ void JobService::Drop(const std::shared_ptr<const Stored>& stored, const identit
   KIWI_LOG(kInfo, "the recovery job is over job=\"{}\" finished={}", stored->job.title, finished);
   MutexLock lock(mu_);
   if (finished && stored->job.automatic && identity::IsInService(self))
-    recovered_ns_ = local_.clock->MonotonicNs();
+    (identity::IsHealingJob(stored->job) ? healed_ns_ : recovered_ns_) =
+        local_.clock->MonotonicNs();
 }
 
 // --- Reports ---
@@ -252,11 +266,16 @@ void JobService::CheckConditions(health::ConditionList& out) const {
       health::If(recovered_ns_ && local_.clock->MonotonicNs() - *recovered_ns_ < kRecoveredNoticeNs,
                  "the nodes have recovered by themselves after their machines crashed, and writes "
                  "that none of them had synced are lost"));
+  out.Check(kCacheEmptied,
+            health::If(healed_ns_ && local_.clock->MonotonicNs() - *healed_ns_ < kRecoveredNoticeNs,
+                       "the cache has started again without keys after a quorum loss, and its ACL "
+                       "users may have gone back to an earlier version"));
 }
 
 // --- The node's part ---
 
 void JobService::Tick() {
+  healer_.Tick();
   const std::shared_ptr<const Stored> stored = held();
   if (stored == nullptr) return RecoverAfterPowerCut();
   // The view of a node that is about to restart with a join token mixes both generations.
@@ -272,7 +291,8 @@ void JobService::Tick() {
   // Without the job, the node would advise a plain recovery, which brings the old data back.
   if (HasMovedAway(job, self))
     return SetActivity(job, {StatusCode::kFailedPrecondition, "this node's address has changed"});
-  if (identity::IsOver(self, job, /*part_finished=*/activity.ok() || IsBlocked(activity)))
+  if (identity::IsOver(self, job, /*part_finished=*/activity.ok() || IsBlocked(activity)) ||
+      GivesUp(job, activity))
     return Drop(stored, self);
   const size_t index = job.PartOf(address).value();
   const identity::JobPart& part = job.parts[index];
@@ -285,6 +305,17 @@ void JobService::Tick() {
   } else {
     Drop(stored, self);
   }
+}
+
+// Returns true for a healing job that is stuck. No operator comes to revise it, and the Healer can
+// plan another only once it is gone.
+bool JobService::GivesUp(const identity::Job& job, const Status& activity) {
+  if (!identity::IsHealingJob(job)) return false;
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  const uint64_t generation = job.parts.front().generation();
+  if (std::exchange(healing_generation_, generation) != generation)
+    healing_deadline_ns_ = now_ns + kHealingJobNs;
+  return IsBlocked(activity) || now_ns > healing_deadline_ns_;
 }
 
 Status JobService::Run(const std::shared_ptr<const Stored>& stored, size_t index) {

@@ -1,5 +1,5 @@
 // Stores this node's recovery job, and carries out the node's part in it (raft/identity/job.h).
-// Also starts the automatic recovery after a power cut.
+// Also starts the automatic recovery after a power cut, and runs the Healer of a cache.
 #pragma once
 
 #include <cstdint>
@@ -14,6 +14,7 @@
 #include "base/thread.h"
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
+#include "cluster/recovery/healer.h"
 #include "raft/identity/job.h"
 
 namespace kiwi::recovery {
@@ -30,6 +31,9 @@ class JobService {
   // Call Start after the transport has started, and Stop after Cluster::Interrupt.
   Status Start();
   void Stop() { thread_.Stop(); }
+
+  // Only for the setup of the healer, before Start.
+  Healer& healer() { return healer_; }
 
   // Adds the rows of this service. Never blocks.
   void CheckConditions(health::ConditionList& out) const KIWI_EXCLUDES(mu_);
@@ -56,6 +60,7 @@ class JobService {
   std::optional<Status> AskRunner(const Address& runner);
   void Drop(const std::shared_ptr<const Stored>& stored, const identity::NodeView& self)
       KIWI_EXCLUDES(file_mu_, mu_);
+  bool GivesUp(const identity::Job& job, const Status& activity);
   void RecoverAfterPowerCut();
 
   const membership::LocalNode local_;
@@ -71,6 +76,12 @@ class JobService {
   // The job that Load has read, until thread_ has checked that other nodes know of it.
   std::shared_ptr<const Stored> loaded_;
   int64_t plan_at_ns_ = 0;  // When thread_ next considers an automatic recovery.
+  // When a healing job has ended on this node, on the monotonic clock.
+  std::optional<int64_t> healed_ns_ KIWI_GUARDED_BY(mu_);
+  // The first generation of the healing job that thread_ saw last, and when it gives that job up.
+  uint64_t healing_generation_ = 0;
+  int64_t healing_deadline_ns_ = 0;
+  Healer healer_;
   ServiceThread thread_;
 };
 

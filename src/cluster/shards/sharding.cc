@@ -155,6 +155,17 @@ void Sharding::Stop() {
   distributor_.Stop();
 }
 
+bool Sharding::MissesShard() {
+  if (!node_.node().is_leader()) return false;
+  const KnownShards known = directory_.Describe();
+  bool missing = false;
+  for (const ShardSummary& summary : known.summaries) {
+    if (summary.ok && summary.id < known.state->id) return false;
+    missing = missing || (!summary.ok && summary.id != known.state->id);
+  }
+  return missing;
+}
+
 ShardFigures Sharding::ReadFigures() {
   return {.known = directory_.Describe(),
           .migrations = migrator_.stats(),

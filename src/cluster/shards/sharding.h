@@ -58,6 +58,8 @@ class Sharding {
   ShardId id() const { return store_.state()->id; }
   // Returns true if this node leads its shard, and no archiver fetches from it.
   bool LeadsWithoutArchiver() const;
+  // Returns true if another shard does not serve, and this node leads the first one that does.
+  bool MissesShard();
   ShardFigures ReadFigures();
   std::vector<NodeHealth> RecentHealth() { return health_cache_.Read(); }
 

@@ -250,9 +250,10 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
   // Admitting a node discards the data on its disk. Without an operator's consent, that is safe
-  // only if the disk is uninitialized, or was removed from the shard in the current generation.
-  if (!node.uninitialized() &&
-      (!node.removed || node.membership.generation != membership.generation))
+  // only if the disk is uninitialized, was removed from the shard in the current generation, or
+  // holds a cache of an earlier generation.
+  const bool same_generation = node.membership.generation == membership.generation;
+  if (!node.uninitialized() && !(same_generation ? node.removed : node.peers.cache))
     return Refused(at + " is already initialized");
   if (known != nullptr) {
     if (!running && known->id != leader)

@@ -209,7 +209,8 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
                                .initial_members = std::move(surveyed),
                                .lost_with = part.lost_with};
   const auto check_and_prepare = [&](RecoveryPlan& frozen) -> Status {
-    if (job.automatic) KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
+    if (job.automatic && part.request.source != Source::kNothing)
+      KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
     return prepare(frozen);
   };
   KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan,

@@ -34,23 +34,6 @@ auto Rank(const NodeView& node) {
                     node.disk == Disk::kIntact);
 }
 
-// Returns the newest membership of the shard that any node knows.
-Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
-                                          const raft::Membership& group) {
-  raft::Membership newest = group;
-  const auto rank = [](const raft::Membership& m) {
-    return std::tuple(m.generation, !m.voters.empty(), m.index, m.members.size());
-  };
-  for (const Surveyed& node : nodes) {
-    if (!node.view || node.view->membership.cluster_id == 0 || !Belongs(*node.view, group))
-      continue;
-    if (!Belongs(*node.view, newest))
-      return Impossible("the nodes belong to different clusters or shards");
-    if (rank(node.view->membership) > rank(newest)) newest = node.view->membership;
-  }
-  return newest;
-}
-
 // Returns the nodes that take part in the recovery. The first one is the donor, whose data are
 // kept.
 Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& request,
@@ -170,6 +153,22 @@ void AssertRecoveryPlan(const RecoveryPlan& plan, const RecoveryRequest& request
 }
 
 }  // namespace
+
+Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
+                                          const raft::Membership& group) {
+  raft::Membership newest = group;
+  const auto rank = [](const raft::Membership& m) {
+    return std::tuple(m.generation, !m.voters.empty(), m.index, m.members.size());
+  };
+  for (const Surveyed& node : nodes) {
+    if (!node.view || node.view->membership.cluster_id == 0 || !Belongs(*node.view, group))
+      continue;
+    if (!Belongs(*node.view, newest))
+      return Impossible("the nodes belong to different clusters or shards");
+    if (rank(node.view->membership) > rank(newest)) newest = node.view->membership;
+  }
+  return newest;
+}
 
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group) {

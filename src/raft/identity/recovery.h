@@ -68,6 +68,10 @@ struct RecoveryPlan {
   std::vector<raft::NodeId> lost_with;
 };
 
+// Returns the newest membership of the shard, which is `group` unless a node knows a later one.
+// Returns kInvalidArgument if the nodes belong to different clusters or shards.
+Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
+                                          const raft::Membership& group);
 // Surveys `addresses`, and then every member and configured peer named in the answers, until no new
 // address turns up. A node of another cluster or shard is treated as unresponsive.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,

@@ -114,10 +114,11 @@ struct Peers {
   bool cluster_enabled = false;
   uint64_t voters_max = 0;  // raft.replication-factor.
   bool sets_users = false;  // The configuration sets a password or ACL users.
+  bool cache = false;       // The node keeps its log only in memory (cache.h).
 
   static auto Fields(auto& p) {
     return std::tie(p.listed, p.listed_as, p.may_add, p.bootstrap, p.first, p.cluster_enabled,
-                    p.voters_max, p.sets_users);
+                    p.voters_max, p.sets_users, p.cache);
   }
   bool operator==(const Peers&) const = default;
 };
