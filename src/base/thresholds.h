@@ -31,6 +31,8 @@ inline constexpr size_t kInlineValueMax = 1536;
 inline constexpr size_t kNotWorthCursor = 4 << 10;
 // A command may run on a net loop if its arguments and values total at most this many bytes.
 inline constexpr size_t kSmallValueBytes = 8 << 10;
+// A reply refers to a value of at least this size instead of copying it.
+inline constexpr size_t kSharedValueBytesMin = 16 << 10;
 // The longest string in which a net loop may search for bits or count them.
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
 // A read copies at most this many bytes while holding its stripe locks. The rest of its reply is

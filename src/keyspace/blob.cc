@@ -39,6 +39,15 @@ class BlobImage final : public ValueImage {
 
 Blob::~Blob() { std::free(data_); }
 
+std::shared_ptr<const void> Blob::Pin() {
+  Ref();
+  pins_.fetch_add(1, std::memory_order_relaxed);
+  return std::shared_ptr<Blob>(this, [](Blob* blob) {
+    blob->pins_.fetch_sub(1, std::memory_order_release);
+    BodyUnref()(blob);
+  });
+}
+
 std::optional<int64_t> Blob::Memoize(
     FunctionRef<std::optional<int64_t>(std::string_view)> compute) const {
   if (const int64_t memo = memo_.load(std::memory_order_relaxed); memo != kNoMemo) return memo;
@@ -48,6 +57,7 @@ std::optional<int64_t> Blob::Memoize(
 }
 
 void Blob::Resize(size_t size, bool exact) {
+  KIWI_DCHECK(!pinned(), "a pinned blob must not change");
   memo_.store(kNoMemo, std::memory_order_relaxed);
   const size_t kept = std::min(size, size_);
   WillChange(kept, size_ - kept);  // the truncated part

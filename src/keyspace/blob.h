@@ -4,6 +4,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string_view>
 
@@ -20,6 +21,12 @@ class Blob final : public PiecedBody {
 
   std::string_view bytes() const { return {data_, size_}; }
   size_t size() const override { return size_; }
+
+  // Keeps bytes() valid and unchanged until the result is released, which any thread may do without
+  // a lock. The caller must hold the blob's stripe lock, in shared or exclusive mode.
+  std::shared_ptr<const void> Pin();
+  // A pinned blob must not be changed; a writer replaces it with a clone. Only strings are pinned.
+  bool pinned() const { return pins_.load(std::memory_order_acquire) != 0; }
 
   // Resizes the blob, keeping existing bytes; new ones are undefined. With `exact`, leaves no spare
   // capacity. Otherwise growth is amortised O(1).
@@ -55,6 +62,7 @@ class Blob final : public PiecedBody {
   char* data_ = nullptr;
   size_t size_ = 0;
   size_t capacity_ = 0;
+  std::atomic<uint32_t> pins_{0};
 };
 
 }  // namespace kiwi::keyspace

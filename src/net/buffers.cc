@@ -216,6 +216,9 @@ constexpr size_t kTakeOverBytes = 4096;
 // Output that the socket has not accepted is stored in pieces of about this size, so that sent
 // bytes can be freed.
 constexpr size_t kOwnPieceBytes = 16 << 10;
+// The bytes between two shared values are usually just a header, so they get a smaller piece. It
+// must be too large for std::string's inline storage, which would move with the piece.
+constexpr size_t kPieceBetweenSharedBytes = 64;
 constexpr int kMaxPieces = 64;  // maximum number of iovecs in one system call
 
 }  // namespace
@@ -294,8 +297,10 @@ void OutputQueue::AppendOwned(std::string_view bytes) {
       return;
     }
   }
+  const bool after_shared = !pieces_.empty() && pieces_.back().owner != nullptr;
   Piece& piece = pieces_.emplace_back(Piece{nullptr, bytes.size(), {}, false, nullptr});
-  piece.owned.reserve(std::max(bytes.size(), kOwnPieceBytes));
+  piece.owned.reserve(
+      std::max(bytes.size(), after_shared ? kPieceBetweenSharedBytes : kOwnPieceBytes));
   piece.owned.append(bytes);
   piece.data = piece.owned.data();
 }
@@ -355,15 +360,14 @@ void OutputQueue::Drop(size_t n) {
     pieces_.clear();
     first_ = 0;
     if (pieces_.capacity() > kMaxPieces) pieces_.shrink_to_fit();
-  } else if (first_ > kMaxPieces) {
+  } else if (first_ > kMaxPieces && 2 * first_ > pieces_.size()) {
     pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<ptrdiff_t>(first_));
     first_ = 0;
   }
 }
 
 void OutputQueue::Block() {
-  LeaveArena();
-  blocked_ = true;
+  if (!std::exchange(blocked_, true)) LeaveArena();
 }
 
 void OutputQueue::LeaveArena() {

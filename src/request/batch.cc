@@ -82,6 +82,7 @@ void Batch::Reset() {
   wait = {};
   large_args.reset();
   ClearBounded(&outcome.replies);
+  outcome.shared.Clear();
   outcome.times = {};
 }
 

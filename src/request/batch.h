@@ -124,6 +124,7 @@
 #include "base/function_ref.h"
 #include "base/scheduler/priority.h"
 #include "base/scheduler/priority_channel.h"
+#include "base/splices.h"
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -407,12 +408,15 @@ struct Pass {
 // The result of a pass, for the session. The batch runner writes it first, then the applier.
 struct PassOutcome {
   std::string replies;  // In request order.
+  Splices shared;       // Large values that belong into `replies`.
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
   // All times are set only if `times.sampled` is true. A timed or traced pass sets at least
   // `dequeued`.
   PassTimes times;
+
+  size_t reply_bytes() const { return replies.size() + shared.bytes(); }
 };
 
 // The priority channel and the Raft node call a batch through its virtual functions. ClientBatch

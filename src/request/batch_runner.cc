@@ -31,10 +31,11 @@ namespace {
 // A worker ends a pass after this long, to give other batches a turn.
 constexpr uint64_t kPassNsMax = 10'000'000;
 
+// A pass ends at the first parts in `outcome.deferred`, which keeps `outcome.shared` in order.
 bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
-  return batch.outcome.replies.size() + batch.pass.side.size() > kPassReplyBytesMax ||
-         batch.outcome.deferred.pending() || batch.session().closing() ||
-         batch.session().login.delayed() ||
+  return batch.outcome.reply_bytes() + batch.pass.side.size() > kPassReplyBytesMax ||
+         batch.outcome.deferred.pending() || batch.outcome.deferred.parts() != 0 ||
+         batch.session().closing() || batch.session().login.delayed() ||
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
 }
 
@@ -568,6 +569,8 @@ void BatchRunner::Complete(Batch& batch) {
     const bool portion_full =
         outcome.deferred.begun() && outcome.replies.size() >= kPassReplyBytesMax;
     if (!portion_full) return path_.dispatcher.Resume(batch);
+  } else if (outcome.deferred.parts() != 0) {
+    outcome.deferred.TakeShared(&outcome.shared);
   }
   if (outcome.times.sampled) outcome.times.completed = Ticks::Now();
   net::Loop& home = batch.session().loop();

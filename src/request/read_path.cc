@@ -38,6 +38,15 @@ LockMode SharedModeFor(const Call& call) {
   return IsFast(call.command, call.args) ? LockMode::kSharedBriefly : LockMode::kShared;
 }
 
+// Moves the parts that a read has not written to the outcome of its pass.
+void KeepParts(commands::DeferredReply& deferred, PassOutcome& outcome) {
+  if (deferred.pending()) {
+    outcome.deferred = std::move(deferred);
+  } else {
+    deferred.TakeShared(&outcome.shared);
+  }
+}
+
 }  // namespace
 
 Step ReadPath::Execute(Batch& batch, Request& request) {
@@ -109,7 +118,7 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
       Report(lookups);
       scope.Finish();
       batch.MarkAnswered(request, begin);
-      if (deferred.pending() && !request.suppressed) batch.outcome.deferred = std::move(deferred);
+      if (deferred.parts() != 0 && !request.suppressed) KeepParts(deferred, batch.outcome);
       return Step::kDone;
     }
     replies.resize(begin);

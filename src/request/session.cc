@@ -1,6 +1,7 @@
 #include "request/session.h"
 
 #include <algorithm>
+#include <memory>
 #include <span>
 #include <string>
 #include <utility>
@@ -9,6 +10,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/splices.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/renames.h"
@@ -39,6 +41,22 @@ constexpr size_t kLargeReplies = 64 << 10;
 bool IsHttp(std::string_view command) {
   return commands::EqualsIgnoreCase(command, "post") ||
          commands::EqualsIgnoreCase(command, "host:");
+}
+
+// Moves the replies of a pass to the connection's output.
+void MoveReplies(PassOutcome& outcome, net::Connection& connection) {
+  if (!outcome.shared.empty()) {
+    const auto text = std::make_shared<const std::string>(std::move(outcome.replies));
+    const Splices shared = std::exchange(outcome.shared, {});
+    shared.ForEachPiece({text, *text}, [&](const auto& owner, std::string_view bytes) {
+      connection.WriteShared(owner, bytes);
+    });
+  } else if (outcome.replies.size() >= kLargeReplies) {
+    connection.Write(std::move(outcome.replies));
+  } else {
+    connection.Write(std::string_view(outcome.replies));
+  }
+  outcome.replies.clear();
 }
 
 }  // namespace
@@ -321,16 +339,11 @@ void Session::RunOnLoop() {
   if (state_.login.delayed()) [[unlikely]]
     connection_->Suspend(state_.login.TakeDelayMs());
   if (batch_.trace_id != nullptr) [[unlikely]]
-    KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.replies.size());
+    KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.reply_bytes());
   if (!outcome.replies.empty()) {
-    reply_peak_ = std::max(reply_peak_, outcome.replies.size());
-    CountOutput(outcome.replies.size());
-    if (outcome.replies.size() >= kLargeReplies) {
-      connection_->Write(std::move(outcome.replies));
-    } else {
-      connection_->Write(std::string_view(outcome.replies));
-    }
-    outcome.replies.clear();
+    reply_peak_ = std::max(reply_peak_, outcome.reply_bytes());
+    CountOutput(outcome.reply_bytes());
+    MoveReplies(outcome, *connection_);
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
   // Send push messages only after the whole batch, not after each pass. A pass may have done only

@@ -5,6 +5,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/check.h"
 #include "base/thresholds.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
@@ -16,15 +17,33 @@ using resp::ReplyWriter;
 
 void DeferredReply::Add(ReplyWriter& reply, size_t bytes, Write write) {
   bytes_ += bytes;
+  ++writes_;
   parts_.push_back({.at = reply.buffer().size(),
                     .bytes = bytes,
                     .resp_version = reply.resp3() ? 3 : 2,
                     .write = std::move(write)});
 }
 
+void DeferredReply::AddShared(ReplyWriter& reply, SharedBytes value) {
+  const size_t bytes = value.bytes.size();
+  reply.BulkHeader(bytes);
+  bytes_ += bytes;
+  parts_.push_back({.at = reply.buffer().size(), .bytes = bytes, .shared = std::move(value)});
+  reply.BulkEnd();
+}
+
+void DeferredReply::TakeShared(Splices* splices) {
+  KIWI_DCHECK(!pending(), "only shared parts can become splices");
+  for (Part& part : parts_) splices->Add(part.at, std::move(part.shared));
+  parts_ = std::vector<Part>();
+  bytes_ = 0;
+}
+
 void DeferredReply::TakeBack(size_t parts) {
   for (; parts_.size() > parts; parts_.pop_back()) {
     bytes_ -= parts_.back().bytes;
+    if (!parts_.back().write) continue;
+    --writes_;
     dropped_.push_back(std::move(parts_.back()));
   }
 }
@@ -42,7 +61,11 @@ bool DeferredReply::Run(std::string* buffer, size_t enough) {
     const Part part = std::move(parts_[next_++]);  // Frees its cursor before the next part runs.
     bytes_ -= part.bytes;
     ReplyWriter reply(buffer, part.resp_version);
-    complete = complete && part.write(reply);
+    if (part.write) {
+      complete = complete && part.write(reply);
+    } else {
+      buffer->append(part.shared.bytes);
+    }
     const size_t end = next_ < parts_.size() ? parts_[next_].at - begin : tail_.size();
     buffer->append(tail_, tail_used_, end - tail_used_);
     tail_used_ = end;
@@ -59,10 +82,31 @@ using keyspace::StringCursor;
 
 namespace {
 
-// Replies with `bytes`, the substring of `object` that starts at `offset`. A large copy is deferred
-// until the stripe locks are released. Returns false if the read must run again on a worker.
+// Returns true if a value of `bytes` is worth sharing, and the reply can have shared parts.
+bool MayShare(const Context& ctx, size_t bytes) {
+  return bytes >= kSharedValueBytesMin && ctx.deferred != nullptr && !ctx.deferred->dropped() &&
+         !ctx.reply.discards();
+}
+
+// Replies with `bytes`, a substring of `object`, as a shared part. Returns false, without replying,
+// if the string should not be pinned.
+bool ShareString(Context& ctx, const Object& object, std::string_view bytes, CopyBudget& budget) {
+  // Output limits count only `bytes`, so a short range must not keep a long string in memory.
+  if (2 * bytes.size() < StringLength(object)) return false;
+  std::shared_ptr<const void> pin = PinString(object);
+  // In the applier, each later write of the pass may have to copy a pinned string.
+  const bool in_applier = ctx.db.access().log_index != 0;
+  if (pin == nullptr || (in_applier && !budget.Take(bytes.size()))) return false;
+  ctx.deferred->AddShared(ctx.reply, {std::move(pin), bytes});
+  return true;
+}
+
+// Replies with `bytes`, the substring of `object` that starts at `offset`. A large value is shared,
+// or its copy is deferred until the stripe locks are released. Returns false if the read must run
+// again on a worker.
 bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t offset,
            CopyBudget& budget) {
+  if (MayShare(ctx, bytes.size()) && ShareString(ctx, object, bytes, budget)) return true;
   if (budget.Take(bytes.size()) || ctx.deferred == nullptr || !StringCursor::Can(object))
       [[likely]] {
     ctx.reply.Bulk(bytes);
@@ -112,6 +156,13 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
   if (!value) {
     ctx.reply.Null();
     return true;
+  }
+  // Fields never change in place. A huge one is left to a worker, which may have to free it.
+  if (MayShare(ctx, value->size()) && value->size() <= kFreeInlineMaxBytes) {
+    if (std::shared_ptr<keyspace::FieldNode> node = keyspace::HoldField(hash, field)) {
+      ctx.deferred->AddShared(ctx.reply, {std::move(node), *value});
+      return true;
+    }
   }
   if (!budget.Take(value->size()) && ctx.deferred != nullptr) [[unlikely]] {
     if (ctx.deferred->dropped()) return true;

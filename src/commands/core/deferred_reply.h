@@ -7,6 +7,9 @@
 // their output between the replies that were written immediately. A cursor retakes its locks
 // briefly for each step. The output can be produced in portions, so memory holds only what the
 // client is about to read.
+//
+// A value that can be kept unchanged needs no cursor. It becomes a shared part, which the socket
+// reads straight from the keyspace's memory. Shared parts need no worker and no lock.
 #pragma once
 
 #include <cstddef>
@@ -16,6 +19,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/splices.h"
 #include "base/thread.h"
 #include "base/thresholds.h"
 #include "commands/core/command.h"
@@ -59,12 +63,15 @@ class DeferredReply {
   // Defers a part, which will be inserted at the current end of `reply`. `bytes` estimates its
   // size.
   void Add(resp::ReplyWriter& reply, size_t bytes, Write write);
+  // Replies with a bulk string whose content is a shared part. Any thread may call this.
+  void AddShared(resp::ReplyWriter& reply, SharedBytes value);
   size_t parts() const { return parts_.size(); }
   // Discards all but the first `parts` parts.
   void TakeBack(size_t parts);
 
   bool refused() const { return refused_; }
-  bool pending() const { return next_ < parts_.size() || !dropped_.empty(); }
+  // Returns true if a thread that may block must call Run. Shared parts alone do not need that.
+  bool pending() const { return begun_ || writes_ != 0 || !dropped_.empty(); }
   // Returns true if Run has been called but has not yet written all parts.
   bool begun() const { return begun_; }
   // Estimates the bytes that are still to be written.
@@ -74,15 +81,19 @@ class DeferredReply {
   size_t& copies_left() { return copies_left_; }
   // Writes pending parts into `buffer`, the handlers' reply buffer, until the buffer holds `enough`
   // bytes. While pending() is true, the caller may empty the buffer and call again. Returns false
-  // if a Write returned false; the read must then run again.
+  // if a Write returned false; the read must then run again. Shared parts are copied.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
+  // Moves all parts to `splices`, which must belong to the handlers' reply buffer. Call this
+  // instead of Run, and only if pending() is false.
+  void TakeShared(Splices* splices);
 
  private:
   struct Part {
     size_t at;  // Offset in the buffer before the first Run.
     size_t bytes;
     int resp_version;
-    Write write;
+    Write write;  // Null for a shared part.
+    SharedBytes shared;
   };
 
   MayBlock may_block_;
@@ -92,6 +103,7 @@ class DeferredReply {
   size_t copies_left_;
   std::vector<Part> parts_;  // In order of their offsets.
   size_t next_ = 0;          // Index of the next part to write.
+  size_t writes_ = 0;        // Number of parts that are not shared.
   // Parts removed by TakeBack. They are freed later, because their cursors must not be destroyed
   // while a stripe lock is held.
   std::vector<Part> dropped_;
@@ -139,8 +151,8 @@ class HeldString {
   std::unique_ptr<keyspace::StringCursor> cursor_;
 };
 
-// Each of these functions replies with one bulk string, and defers it if it is large. If one
-// returns false, the handler must return, and the read runs again on a worker.
+// Each of these functions replies with one bulk string, and shares or defers it if it is large. If
+// one returns false, the handler must return, and the read runs again on a worker.
 [[nodiscard]] bool ReplyString(Context& ctx, const keyspace::Object& object, CopyBudget& budget);
 [[nodiscard]] bool ReplySubstring(Context& ctx, const keyspace::Object& object, size_t offset,
                                   size_t size, CopyBudget& budget);

@@ -29,6 +29,13 @@ int64_t IntValue(const Object& object) {
 
 const Blob& BlobOf(const Object& object) { return static_cast<const Blob&>(*object.body()); }
 
+// Returns the string's blob for a change in place. A pinned blob is first replaced with a clone.
+Blob& WritableBlob(Edit& edit) {
+  const Object& object = *edit.object();
+  if (BlobOf(object).pinned()) edit.PutBody(object.shape(), object.body()->Clone(edit.home()));
+  return static_cast<Blob&>(*edit.object()->body());
+}
+
 void PutInt(Edit& edit, int64_t value, int64_t expire_at_ms) {
   char bytes[sizeof(value)];
   std::memcpy(bytes, &value, sizeof(value));
@@ -78,7 +85,7 @@ size_t Overwrite(Edit& edit, size_t offset, std::string_view bytes) {
   const size_t zeros = offset > old_size ? offset - old_size : 0;
   if (object->encoding() == kStringBlob) {
     edit.Touch();
-    auto& blob = static_cast<Blob&>(*object->body());
+    Blob& blob = WritableBlob(edit);
     const auto before = static_cast<int64_t>(blob.memory_bytes());
     blob.WillChange(offset, bytes.size());
     blob.Resize(size, /*exact=*/false);
@@ -122,6 +129,11 @@ size_t StringLength(const Object& object) {
   if (object.encoding() == kStringInline) return object.value().size();
   StringScratch scratch;
   return StringBytes(object, scratch).size();
+}
+
+std::shared_ptr<const void> PinString(const Object& object) {
+  if (object.encoding() != kStringBlob || BlobOf(object).size() > kMaxBytesAtOnce) return nullptr;
+  return static_cast<Blob*>(object.body())->Pin();
 }
 
 std::optional<int64_t> StringAsInt(const Object& object) {
@@ -200,7 +212,7 @@ char* StringOpen(Db& db, std::string_view key, size_t offset, size_t size) {
     object.set_raw();
     return object.mutable_value() + offset;
   }
-  auto& blob = static_cast<Blob&>(*object.body());
+  Blob& blob = WritableBlob(edit);
   blob.WillChange(offset, size);
   return blob.mutable_data() + offset;
 }

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string_view>
 
@@ -28,6 +29,10 @@ struct StringScratch {
 // Returns the string's bytes. The view is valid as long as `object` and `scratch` are.
 std::string_view StringBytes(const Object& object, StringScratch& scratch);
 size_t StringLength(const Object& object);
+// Keeps the view of StringBytes valid and unchanged until the result is released, whatever happens
+// to the key. The next change in place then copies the whole string. So this returns null for a
+// string above kMaxBytesAtOnce, and for one that is not stored in a Blob.
+std::shared_ptr<const void> PinString(const Object& object);
 // Returns the value if it is a canonical 64-bit integer (see ParseInt64).
 std::optional<int64_t> StringAsInt(const Object& object);
 
