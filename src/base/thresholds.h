@@ -56,6 +56,8 @@ inline constexpr size_t kFastQueueArguments = 256;
 
 // --- argument_bytes: of one argument ---
 
+// The records of a pass refer to an argument of at least this size instead of copying it.
+inline constexpr size_t kSplicedArgumentBytesMin = 512;
 // A write may run on a net loop if it adds at most this many bytes.
 inline constexpr size_t kShortGrowth = 64 << 10;
 // A write that adds at most this many bytes is admitted as long as maxmemory is not yet exceeded,

@@ -493,7 +493,9 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   const raft::Guard guard{.user = user,
                           .digest = GuardDigest(pass.user_digest, pass.slots_version)};
   if (!GuardHolds(guard, records(), keyspace_->slots().version())) [[unlikely]] {
-    position.ordinal += CountRecords(batch.records());
+    std::string skipped;
+    batch.AppendRecords(&skipped);
+    position.ordinal += CountRecords(skipped);
     runner_->OnSkipped(batch, acl::UserDigest(records(), user));
     return true;
   }

@@ -67,6 +67,7 @@ void Pass::Clear() {
   begin = next = applied = small_end = attached_reads = small_calls = 0;
   slow = found_nothing = retry_keys = false;
   ClearBounded(&encoded);
+  if (!spliced.empty()) spliced = {};
   ClearBounded(&side);
   removals.clear();
   needs_worker = reads_refused = awaited_replicas = met_handover = false;
@@ -112,9 +113,15 @@ std::string* Batch::NextRecord() {
 void Batch::BeginRecords(uint64_t user_digest) {
   pass.user_digest = user_digest;
   pass.encoded.clear();
+  pass.spliced.Clear();
   raft::AppendGuard(
       {.user = session_.user().name, .digest = GuardDigest(user_digest, pass.slots_version)},
       &pass.encoded);
+}
+
+void Batch::AppendWrite(const Request& request) {
+  raft::AppendCommand(static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord(),
+                      &pass.spliced);
 }
 
 void Batch::AppendRemovals() {
@@ -150,7 +157,7 @@ Step Batch::LeaveToApplier(Request& request, RequestState state) {
 }
 
 Step Batch::LogWrite(Request& request) {
-  raft::AppendCommand(static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord());
+  AppendWrite(request);
   pass.slow |= !IsFast(*request.command, ArgsOf(request));
   LeaveToApplier(request, RequestState::kWrite);
   // A blocking command may find nothing and wait again, so it must be the last request of its pass.

@@ -363,6 +363,7 @@ struct Pass {
   // The command then checks all its keys again before it fails or blocks.
   bool retry_keys = false;
   std::string encoded;  // The records for the log.
+  Splices spliced;      // Large arguments that belong into `encoded`. BeginRecords clears them.
   std::string side;  // Replies held back until the earlier writes of the pass have been answered.
   uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
   // The version of the slot states just before the pass's first request was admitted. All nodes
@@ -453,6 +454,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Discards the pass's records and writes a new guard. The guard holds only while the ACL user's
   // digest is `user_digest` and the slot states are at version pass.slots_version.
   void BeginRecords(uint64_t user_digest);
+  // Appends the record of a write. It refers to the request's large arguments.
+  void AppendWrite(const Request& request);
   // Appends the records for `pass.removals`.
   void AppendRemovals();
   bool finished() const { return pass.next >= requests.size(); }
@@ -513,6 +516,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
 
   // --- raft::Proposal ---
   std::string_view records() const final { return pass.encoded; }
+  const Splices* splices() const final { return pass.spliced.empty() ? nullptr : &pass.spliced; }
   // A write is not retried after its client has disconnected. The retry could pop an element that
   // nobody receives, or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {

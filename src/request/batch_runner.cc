@@ -195,7 +195,7 @@ void BatchRunner::RunPass(Batch& batch) {
 
   if (!batch.has_pending_writes()) return Complete(batch);
   if (transaction.elided_watch) TakeBackWatch(batch);
-  batch.pass.slow |= batch.pass.encoded.size() > kFastBytes;
+  batch.pass.slow |= batch.record_bytes() > kFastBytes;
   Propose(batch);
   // On a net loop, do not write the log now. The loop writes it once per iteration, for all batches
   // together.
@@ -392,7 +392,7 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
 // --- proposing, and the end of a pass ---
 
 void BatchRunner::Propose(Batch& batch) {
-  raft::SealGuard(&batch.pass.encoded);
+  raft::SealGuard(&batch.pass.encoded, batch.pass.spliced.bytes());
   path_.node.Propose(&batch);
 }
 
@@ -496,8 +496,7 @@ void BatchRunner::LogAgain(Batch& batch, Request& request) {
       logged[at + 1] =
           batch.requests.Keep(commands::WithLoggedUser(logged[at + 1], batch.session().user()));
     }
-    raft::AppendCommand(static_cast<uint64_t>(request.db), batch.LoggedArgsOf(request),
-                        batch.NextRecord());
+    batch.AppendWrite(request);
   }
 }
 

@@ -1,7 +1,8 @@
 # Defines a simulator, with its own copies of the trackers and of the Raft core, which checks its invariants.
 function(kiwi_simulator name)
   set(node ${PROJECT_SOURCE_DIR}/src/raft/node)
-  add_executable(${name} ${ARGN} ${node}/entry_codec.cc ${node}/poison_tracker.cc ${node}/proposal_tracker.cc)
+  add_executable(${name} ${ARGN} ${node}/entry_codec.cc ${node}/poison_tracker.cc ${node}/proposal.cc
+                 ${node}/proposal_tracker.cc)
   kiwi_add_sources(${name} ${CMAKE_CURRENT_SOURCE_DIR})
   kiwi_add_sources(${name} ${PROJECT_SOURCE_DIR}/src/raft/core)
   target_include_directories(${name} PRIVATE ${PROJECT_SOURCE_DIR}/tests)

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "base/numbers.h"
+#include "base/thresholds.h"
 
 namespace kiwi::raft {
 namespace {
@@ -135,6 +136,20 @@ void AppendCommand(uint64_t db, ArgSpan args, std::string* out) {
   AppendCommandBody(db, args, out);
 }
 
+void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices) {
+  out->push_back(static_cast<char>(RecordKind::kCommand));
+  PutVarint(out, db);
+  PutVarint(out, args.size());
+  for (const std::string_view arg : args) {
+    PutVarint(out, arg.size());
+    if (arg.size() < kSplicedArgumentBytesMin) {
+      out->append(arg);
+    } else {
+      splices->Add(out->size(), {.bytes = arg});
+    }
+  }
+}
+
 void AppendOrigin(const Origin& origin, std::string* out) {
   out->push_back(static_cast<char>(RecordKind::kOrigin));
   PutVarint(out, origin.node);
@@ -150,12 +165,12 @@ void AppendGuard(const Guard& guard, std::string* out) {
   PutLengthPrefixed(out, guard.user);
 }
 
-void SealGuard(std::string* records) {
+void SealGuard(std::string* records, size_t spliced_bytes) {
   std::string_view rest = std::string_view(*records).substr(1);
   Guard guard;
   KIWI_CHECK(ReadGuard(&rest, &guard), "the records do not begin with a guard");
   std::string length;
-  PutFixed(&length, static_cast<uint32_t>(rest.size()));
+  PutFixed(&length, static_cast<uint32_t>(rest.size() + spliced_bytes));
   length.copy(records->data() + 1, length.size());
 }
 

@@ -23,6 +23,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/splices.h"
 #include "base/status.h"
 #include "raft/core/types.h"
 
@@ -109,10 +110,13 @@ struct Guard {
 // Appends a guard, which must be the first record of a proposal.
 void AppendGuard(const Guard& guard, std::string* out);
 // Sets the length in the kGuard record at the start of `records`, so that it covers all records
-// after it.
-void SealGuard(std::string* records);
+// after it, including `spliced_bytes` that `records` only refers to.
+void SealGuard(std::string* records, size_t spliced_bytes = 0);
 
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out);
+// Appends a command whose large arguments are not copied, but added to `splices`. Those arguments
+// must outlive the splices.
+void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices);
 void AppendOrigin(const Origin& origin, std::string* out);
 
 // Starts a kTransaction with its watches. Exactly command_count calls of AppendCommandBody must

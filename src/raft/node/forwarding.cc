@@ -61,7 +61,7 @@ std::string EncodeForward(uint64_t run_id, Term term,
                           std::span<const SequencedProposal> proposals) {
   size_t bytes = kHeadBytesMax;
   for (const auto& [sequence, proposal] : proposals)
-    bytes += kProposalHeadBytesMax + proposal->records().size();
+    bytes += kProposalHeadBytesMax + proposal->record_bytes();
   std::string message;
   message.reserve(bytes);
   AppendHead(run_id, &message);
@@ -75,7 +75,8 @@ std::string EncodeForward(uint64_t run_id, Term term,
                                         (proposal->bulk() ? kBulk : 0)));
     PutVarint(&message, proposal->growth());
     if (!trace.empty()) PutLengthPrefixed(&message, trace);
-    PutLengthPrefixed(&message, proposal->records());
+    PutVarint(&message, proposal->record_bytes());
+    proposal->AppendRecords(&message);
   }
   return message;
 }

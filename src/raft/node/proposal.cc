@@ -8,6 +8,16 @@
 
 namespace kiwi::raft {
 
+size_t Proposal::record_bytes() const {
+  const Splices* const spliced = splices();
+  return records().size() + (spliced == nullptr ? 0 : spliced->bytes());
+}
+
+void Proposal::AppendRecords(std::string* out) const {
+  if (const Splices* const spliced = splices()) return spliced->Join(records(), out);
+  out->append(records());
+}
+
 void ProposalQueue::SetScheduling(bool weighted, const Weights& weights) {
   MutexLock lock(mu_);
   weighted_ = weighted;
@@ -78,7 +88,7 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
   const bool one = bytes > 0;
   for (bool first = true; !bulk_.empty(); first = false) {
     Proposal* const proposal = bulk_.front();
-    bytes += proposal->records().size();
+    bytes += proposal->record_bytes();
     if (!first && (one || bytes > max_bytes)) break;
     out->push_back(proposal);
     remote_ -= proposal->remote();
@@ -94,7 +104,7 @@ size_t ProposalQueue::TakeOthers(size_t max_bytes, size_t lower_max, std::vector
   while (size_ > 0) {
     const size_t level = NextLevel();
     Proposal* const proposal = levels_[level].front();
-    const size_t next = proposal->records().size();
+    const size_t next = proposal->record_bytes();
     if (level > urgent_level_ && !weighted_) {
       taken->lower_waits = taken->lower_bytes >= lower_max;
       if (taken->lower_waits) return bytes;

@@ -5,12 +5,14 @@
 #include <cstdint>
 #include <deque>
 #include <span>
+#include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/mutex.h"
 #include "base/scheduler/priority.h"
 #include "base/scheduler/smooth_weights.h"
+#include "base/splices.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
 
@@ -54,7 +56,13 @@ struct LogTimes {
 class Proposal {
  public:
   virtual ~Proposal() = default;
+  // Returns the records, without the bytes of splices().
   virtual std::string_view records() const = 0;
+  // Returns the large arguments that belong into records(), or null. A remote proposal has none.
+  virtual const Splices* splices() const { return nullptr; }
+  // record_bytes and AppendRecords cover the complete records, including the splices.
+  size_t record_bytes() const;
+  void AppendRecords(std::string* out) const;
   // For a proposal that another node has forwarded, returns the kOrigin record that precedes
   // records() in the log. Otherwise returns an empty string.
   virtual std::string_view origin_record() const { return {}; }

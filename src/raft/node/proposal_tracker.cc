@@ -113,7 +113,7 @@ void ProposalTracker::OnForwarded(std::span<const SequencedProposal> sent) {
   for (const auto& [sequence, proposal] : sent) {
     forwarded_.emplace_hint(forwarded_.end(), sequence,
                             Forwarded{.proposal = proposal, .term = term_, .leader = leader_});
-    forwarded_bytes_ += proposal->records().size();
+    forwarded_bytes_ += proposal->record_bytes();
   }
 }
 
@@ -170,7 +170,7 @@ void ProposalTracker::OnSnapshotInstalled(Term term, Outcomes* outcomes) {
 
 Proposal* ProposalTracker::Remove(ForwardedMap::iterator forwarded) {
   Proposal* const proposal = forwarded->second.proposal;
-  forwarded_bytes_ -= proposal->records().size();
+  forwarded_bytes_ -= proposal->record_bytes();
   forwarded_.erase(forwarded);
   return proposal;
 }

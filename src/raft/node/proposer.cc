@@ -33,7 +33,7 @@ Proposer::Proposer(const NodeOptions& options, const Parts& parts)
 void Proposer::Propose(Proposal* proposal) {
   if (const std::optional<ProposalError> refusal = refusal_.load())
     return proposal->Failed(*refusal);
-  if (proposal->records().size() > kProposalBytesMax)
+  if (proposal->record_bytes() > kProposalBytesMax)
     return proposal->Failed(ProposalError::kTooLarge);
   if (!queue_.Push(proposal)) proposal->Failed(ProposalError::kShutdown);
 }
@@ -160,7 +160,7 @@ Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
       proposal->Failed(ProposalError::kNotLeader);
       continue;
     }
-    draft.bytes += proposal->origin_record().size() + proposal->records().size();
+    draft.bytes += proposal->origin_record().size() + proposal->record_bytes();
     draft.proposals[kept++] = proposal;
   }
   draft.proposals.resize(kept);
@@ -196,7 +196,8 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     payload->reserve(kEnvelopeBytesMax + draft.bytes);
     AppendEnvelope(envelope, payload.get());
     for (const Proposal* const proposal : entry.proposals) {
-      payload->append(proposal->origin_record()).append(proposal->records());
+      payload->append(proposal->origin_record());
+      proposal->AppendRecords(payload.get());
     }
   });
 
