@@ -20,6 +20,8 @@ namespace {
 // buffer grows with the bytes received, so a client cannot reserve 512 MB merely by announcing it.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 7;
+// The block of a large value has this much room for what follows it, such as the options of SET.
+constexpr size_t kRoomAfterValue = 256;
 // Limits the size of one read, so that a single connection cannot starve the others.
 constexpr size_t kMaxReadBytes = 1 << 20;
 constexpr int kMaxDiscards = 16;
@@ -97,7 +99,11 @@ void Connection::OnReadable() {
   const ssize_t n = Receive();
   if (n > 0) {
     const auto bytes = static_cast<size_t>(n);
-    if (input_.in(loop_->slab)) loop_->slab_used = input_.end_offset();
+    if (input_.in(loop_->slab)) {
+      loop_->slab_used = input_.end_offset();
+      // The short read was too short. If a large value is the reason, PrepareRead will notice.
+      if (input_.room() == 0) sends_large_values_ = false;
+    }
     read_hint_ = 0;
     Count(loop_->counters.reads);
     Count(loop_->counters.bytes_in, bytes);
@@ -146,6 +152,15 @@ void Connection::PrepareRead() {
   const size_t held = input_.data().size();
   const size_t missing = read_hint_ > held ? read_hint_ - held : 0;
   const size_t chunk = std::max(loop_->options.read_chunk_bytes, 4 * kSlabCarryMax);
+  size_t room = 0;
+  if (held <= chunk && missing >= kSlabCarryMax && read_hint_ > chunk && read_hint_ <= kFreeRoom) {
+    // A request with one large value gets a block that just fits, so that the handler can keep it.
+    // Bytes that reach the slab must be copied to that block, so read few of them next time. TLS
+    // delivers whole records anyway.
+    sends_large_values_ = tls_ == nullptr;
+    if (input_.own_room() < missing) input_.Reserve(missing + kRoomAfterValue, &room);
+    return;
+  }
   if (held <= kSlabCarryMax && missing <= chunk) {
     InputBlock& slab = loop_->slab;
     if (!slab.shared()) {
@@ -155,7 +170,8 @@ void Connection::PrepareRead() {
       slab = InputBlock::Allocate(slab.capacity());
       loop_->slab_used = 0;
     }
-    input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + chunk);
+    room = sends_large_values_ ? kSlabCarryMax : chunk;
+    input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + room);
     return;
   }
   // Use up the space that an earlier hint reserved, because growing on every read would copy the
@@ -164,7 +180,6 @@ void Connection::PrepareRead() {
   const size_t wanted =
       missing > 0 ? std::clamp(missing, chunk, std::max(kFreeRoom, kRoomPerByteHeld * held))
                   : std::max(chunk, held);
-  size_t room = 0;
   input_.Reserve(wanted, &room);
 }
 

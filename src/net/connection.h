@@ -153,8 +153,9 @@ class Connection final : private LoopTask {
   bool paused_ = false;
   bool input_ended_ = false;
   bool close_after_flush_ = false;
-  bool dirty_ = false;       // The connection is in Loop::Impl::dirty.
-  bool backlogged_ = false;  // The socket is full, and is polled for writability.
+  bool dirty_ = false;               // The connection is in Loop::Impl::dirty.
+  bool backlogged_ = false;          // The socket is full, and is polled for writability.
+  bool sends_large_values_ = false;  // The next read into the slab is kept short.
   Handler* handler_ = nullptr;
   Poller* poller_ = nullptr;
   size_t index_ = 0;  // The index in Loop::Impl::connections.
