@@ -4,6 +4,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <string>
+#include <utility>
 
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
@@ -37,7 +38,24 @@ class BlobImage final : public ValueImage {
 
 }  // namespace
 
+class Blob::Borrowed final : public Blob {
+ public:
+  Borrowed(int home, SharedBytes shared) : Blob(home), owner_(std::move(shared.owner)) {
+    data_ = const_cast<char*>(shared.bytes.data());
+    size_ = shared.bytes.size();
+    capacity_ = AllocationSize(size_);
+    pins_.store(1, std::memory_order_relaxed);
+  }
+  ~Borrowed() override { data_ = nullptr; }
+  size_t Defrag(size_t /*first*/, MoveBlock /*move*/) override { return 0; }
+
+ private:
+  const std::shared_ptr<const void> owner_;
+};
+
 Blob::~Blob() { std::free(data_); }
+
+Blob* Blob::Borrow(int home, SharedBytes shared) { return new Borrowed(home, std::move(shared)); }
 
 std::shared_ptr<const void> Blob::Pin() {
   Ref();

@@ -8,19 +8,23 @@
 #include <optional>
 #include <string_view>
 
+#include "base/splices.h"
 #include "keyspace/body.h"
 
 namespace kiwi::keyspace {
 
-class Blob final : public PiecedBody {
+class Blob : public PiecedBody {
  public:
   static constexpr size_t kPieceBytes = 256 * 1024;
 
   using PiecedBody::PiecedBody;
   ~Blob() override;
+  // Returns a blob that refers to `shared` instead of copying it, and so is always pinned. It
+  // reports the memory that a copy would take.
+  static Blob* Borrow(int home, SharedBytes shared);
 
   std::string_view bytes() const { return {data_, size_}; }
-  size_t size() const override { return size_; }
+  size_t size() const final { return size_; }
 
   // Keeps bytes() valid and unchanged until the result is released, which any thread may do without
   // a lock. The caller must hold the blob's stripe lock, in shared or exclusive mode.
@@ -56,6 +60,7 @@ class Blob final : public PiecedBody {
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
+  class Borrowed;
   static constexpr int64_t kNoMemo = -1;
 
   mutable std::atomic<int64_t> memo_{kNoMemo};

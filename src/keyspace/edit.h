@@ -59,8 +59,8 @@ class Edit {
   // Stores a packed collection, and keeps the key's time to live. A short block is stored inline
   // with `encoding`, and a long one in a Blob with `encoding` + 1.
   void PutBlock(Type type, uint8_t encoding, std::string_view block);
-  // Returns a new reference to the uploaded Blob that holds exactly `bytes`, or null if there is
-  // none (see Uploads::Adopt).
+  // Returns a new reference to a Blob that holds exactly `bytes`, or null if they must be copied
+  // (see Uploads::Adopt).
   Blob* AdoptUpload(std::string_view bytes) const { return impl_.uploads.Adopt(bytes); }
   // Changes the object's shape and the size of its inline value. Keeps as many leading bytes of the
   // value as fit. Keeps the body too, if both the old and the new shape have one. The key must

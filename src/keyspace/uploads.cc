@@ -2,10 +2,12 @@
 
 #include <algorithm>
 #include <cstring>
+#include <functional>
 #include <utility>
 
 #include "base/coding.h"
 #include "keyspace/impl.h"
+#include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -23,6 +25,14 @@ void AppendTo(Blob* blob, std::string_view bytes) {
   const size_t offset = blob->size();
   blob->Resize(offset + bytes.size(), /*exact=*/false);
   std::memcpy(blob->mutable_data() + offset, bytes.data(), bytes.size());
+}
+
+// Returns true if `bytes` lie in `allocation`, and a copy of them would take as much memory.
+bool NearlyFills(std::string_view bytes, std::string_view allocation) {
+  const std::less_equal<const char*> in_order;
+  return AllocationSize(bytes.size()) == AllocationSize(allocation.size()) &&
+         in_order(allocation.data(), bytes.data()) &&
+         in_order(bytes.data() + bytes.size(), allocation.data() + allocation.size());
 }
 
 }  // namespace
@@ -87,6 +97,7 @@ Uploads::Loan::Loan(Keyspace& keyspace) : uploads_(keyspace.uploads()) {}
 
 Uploads::Loan::~Loan() {
   for (Blob* const blob : std::exchange(uploads_.on_loan_, {})) uploads_.impl_.FreeBody(blob);
+  uploads_.lent_input_ = {};
 }
 
 const char* Uploads::Loan::Take(std::string_view id, size_t* size) {
@@ -105,7 +116,8 @@ Blob* Uploads::Adopt(std::string_view bytes) const {
     blob->Ref();
     return blob;
   }
-  return nullptr;
+  if (!NearlyFills(bytes, lent_input_.bytes)) return nullptr;
+  return Blob::Borrow(/*home=*/0, {lent_input_.owner, bytes});  // Edit::PutBody sets the home.
 }
 
 // --- checkpoints ---

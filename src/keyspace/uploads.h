@@ -13,8 +13,10 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/splices.h"
 #include "keyspace/blob.h"
 #include "keyspace/keyspace.h"
 
@@ -50,8 +52,8 @@ class Uploads {
   // Appends the ids of the stripe's uploads that have received no piece for kPatienceMs.
   void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
-  // Holds uploads for the duration of one command. Uploads obtained with Take are freed when the
-  // Loan is destroyed.
+  // Holds memory that the keyspace may adopt while a command or a pass is applied. Whatever is not
+  // adopted is released when the Loan is destroyed.
   class Loan {
    public:
     explicit Loan(Keyspace& keyspace);
@@ -61,12 +63,16 @@ class Uploads {
     // Moves a complete upload into this Loan and returns its bytes. Returns null if it is missing
     // or incomplete.
     const char* Take(std::string_view id, size_t* size);
+    // Lends the heap allocation into which the arguments were received. Its size must not exceed
+    // kMaxBytesAtOnce, because the first change in place copies an adopted value.
+    void LendInput(SharedBytes allocation) { uploads_.lent_input_ = std::move(allocation); }
 
    private:
     Uploads& uploads_;
   };
   // If `bytes` spans exactly one upload held by the current Loan, returns a new reference to that
-  // upload's Blob, so that a value of up to 512 MB need not be copied. Otherwise returns null.
+  // upload's Blob, so that a value of up to 512 MB need not be copied. If `bytes` nearly fills the
+  // lent input, returns a new Blob that keeps the input. Otherwise returns null.
   Blob* Adopt(std::string_view bytes) const;
 
   // --- checkpoints; all stripes held ---
@@ -95,6 +101,7 @@ class Uploads {
   std::atomic<size_t> count_{0};
   std::atomic<int64_t> last_piece_ms_{0};
   std::vector<Blob*> on_loan_;  // applier only
+  SharedBytes lent_input_;      // applier only
 };
 
 }  // namespace kiwi::keyspace

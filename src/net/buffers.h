@@ -48,6 +48,10 @@ class InputBlock {
   bool shared() const { return rep_->refs.load(std::memory_order_acquire) > 1; }
   char* bytes() const { return reinterpret_cast<char*>(rep_ + 1); }
   size_t capacity() const { return rep_->capacity; }
+  // Returns the whole allocation, including the block's header.
+  std::string_view allocation() const {
+    return {reinterpret_cast<const char*>(rep_), sizeof(Rep) + rep_->capacity};
+  }
   bool SameAs(const InputBlock& other) const { return rep_ == other.rep_; }
 
  private:

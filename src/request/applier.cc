@@ -18,6 +18,7 @@
 #include "keyspace/feature_level.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/replay_cost.h"
@@ -502,6 +503,9 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   if (session.login.provisional() && session.login.Refresh()) session.login.Confirm();
   session.NoteWrite(position.access.log_index);
   pass.timer.Restart();
+  std::optional<keyspace::Uploads::Loan> loan;
+  if (batch.requests.may_lend_input()) [[unlikely]]
+    loan.emplace(*keyspace_).LendInput(batch.requests.ShareInput());
   size_t prefetched = pass.applied;
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);

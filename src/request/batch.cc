@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <memory>
 #include <utility>
 
 #include "base/thresholds.h"
@@ -52,6 +53,10 @@ void Requests::TakeInput(net::Connection& connection, size_t size) {
   connection.input().Consume(size);
   input_bytes_ = size;
   slow_ = slow_ || size > kFastBytes;
+}
+
+SharedBytes Requests::ShareInput() const {
+  return {std::make_shared<const net::InputBlock>(block_.Share()), block_.allocation()};
 }
 
 void Pass::Begin() {

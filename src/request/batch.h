@@ -125,6 +125,7 @@
 #include "base/scheduler/priority.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/splices.h"
+#include "base/thresholds.h"
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -233,6 +234,13 @@ class Requests {
     return {args_.data() + request.first_arg, request.arg_count};
   }
   size_t bytes_held() const { return input_bytes_; }
+  // Returns true if the input is large enough for the keyspace to adopt it as a value, and not too
+  // large (keyspace::Uploads::Loan).
+  bool may_lend_input() const {
+    return input_bytes_ >= kSharedValueBytesMin && block_ && block_.capacity() <= kMaxBytesAtOnce;
+  }
+  // Returns the allocation that holds the input. Requires may_lend_input().
+  SharedBytes ShareInput() const;
   // All requests of a batch have the same priority.
   scheduler::Priority priority() const { return priority_; }
   // Returns true if the requests must not run on a net loop.
