@@ -62,7 +62,11 @@ void SectorWriter::Append(std::string_view bytes) {
   while (!bytes.empty()) {
     const size_t room = kSectorContentBytes - position_ % kSectorContentBytes;
     const std::string_view part = bytes.substr(0, room);
-    std::memcpy(buffer_.data() + (FileOffset(position_) - buffer_begin_), part.data(), part.size());
+    char* const to = buffer_.data() + (FileOffset(position_) - buffer_begin_);
+    // GCC would expand a memcpy of this bounded size to `rep movsq`, which is slow to start.
+    std::memmove(to, part.data(), part.size());
+    // Seal a full sector now, while it is in the processor's cache.
+    if (part.size() == room) Seal(to + room - kSectorContentBytes, mark_);
     position_ += part.size();
     bytes.remove_prefix(part.size());
   }
@@ -71,14 +75,11 @@ void SectorWriter::Append(std::string_view bytes) {
 Status SectorWriter::Write(bool sync) {
   const uint64_t written = written_.load(std::memory_order_relaxed);
   if (position_ == written) return sync ? Sync() : Status();
-  // Pad the last block with zeros, and add the mark and checksum to each sector that changed.
+  // Pad the last block with zeros, and seal the sector that is not full yet.
   const uint64_t end = FileOffset(position_) - buffer_begin_;
   const uint64_t size = RoundUpToBlock(end);
   std::memset(buffer_.data() + end, 0, size - end);
-  const uint64_t first = written / kSectorContentBytes * kSectorBytes - buffer_begin_;
-  for (uint64_t sector = first; sector < end; sector += kSectorBytes) {
-    Seal(buffer_.data() + sector, mark_);
-  }
+  if (end % kSectorBytes != 0) Seal(buffer_.data() + (end - end % kSectorBytes), mark_);
   KIWI_RETURN_IF_ERROR(file_->Write(buffer_begin_, {buffer_.data(), size}, sync));
   written_.store(position_, std::memory_order_release);
   if (sync) NoteDurable(position_);
