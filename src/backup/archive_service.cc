@@ -97,13 +97,17 @@ void ArchiveService::SetArchived(raft::LogIndex index) {
   if (due && index != stored_index_) (void)Store();
 }
 
-Status ArchiveService::CheckGeneration(uint64_t generation) const {
+Status ArchiveService::CheckArchiver(uint64_t generation) const {
+  if (!engine_.disk().persistent()) {
+    return {StatusCode::kFailedPrecondition,
+            "storage.backend is memory, so this node keeps no log to archive; use kiwi-ctl backup"};
+  }
   if (node_.membership().generation == generation) return {};
   return {StatusCode::kMismatch, "the archive belongs to another cluster or generation"};
 }
 
 Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index) {
-  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
+  KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
   const raft::NodeStatus status = node_.GetStatus();
   if (status.diverged) return Status(StatusCode::kBusy, "the log of this node has diverged");
   ArchivePiece piece;
@@ -151,7 +155,7 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
 }
 
 Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
-  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
+  KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
   MutexLock lock(mu_);
   // Never move the position backwards: a Fetch may already have advanced it beyond `index`.
   SetArchived(std::max(index, node_.persister().archived()));

@@ -56,7 +56,7 @@ class ArchiveService {
 
  private:
   void Load();
-  Status CheckGeneration(uint64_t generation) const;
+  Status CheckArchiver(uint64_t generation) const;
   // Encodes a frame of the entries after `index`, going no further than `last`. Returns kCompacted
   // if the log no longer has them, and an empty string if they are not yet committed and synced on
   // a majority.

@@ -117,6 +117,8 @@ bool ArchivePositionArgs(Context& ctx, uint64_t* generation, uint64_t* index) {
 // master key is no such case: a node does not start without the keys of its log, and keeps them
 // until a rotation has rewritten it. A fetch that overlaps the rotation succeeds when repeated.
 void ReplyArchiveError(Context& ctx, const Status& error) {
+  if (error.code() == StatusCode::kFailedPrecondition)
+    return ctx.reply.Error("ERR " + std::string(error.message()));
   const char* const code = error.code() == StatusCode::kMismatch ? "MISMATCH " : "TRYAGAIN ";
   ctx.reply.Error(code + std::string(error.message()));
 }

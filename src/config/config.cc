@@ -27,13 +27,6 @@ Result<std::string> ReadMainFile(const std::string& path) {
   return ReadConfigFile(path);
 }
 
-// Returns the option's value according to the configuration file `text`.
-Value ValueInFile(std::string_view text, size_t option) {
-  Loader loader;
-  (void)loader.ReadText(text, "");  // Ignore errors here, because RewriteText reports them.
-  return loader.Values()[option];
-}
-
 }  // namespace
 
 std::string SetError::ToString() const {
@@ -108,7 +101,8 @@ std::unique_ptr<Config> Config::ReadSources(std::string_view text, const std::st
   config->origin_ = path.empty() ? kCommandLine : std::string_view(path);
   config->places_ = loader.places();
   for (size_t i = 0; i < Options().size(); ++i) {
-    if (!config->places_[i].empty()) config->configured_[i] = config->values_[i];
+    const bool derived = config->values_[i].number != DefaultValues()[i].number;
+    if (!config->places_[i].empty() || derived) config->configured_[i] = config->values_[i];
   }
   config->overrides_.assign(overrides.begin(), overrides.end());
   config->variables_.assign(variables.begin(), variables.end());
@@ -360,7 +354,7 @@ Status Config::Rewrite() {
   if (storage::Exists(file_)) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file_));
   }
-  for (const size_t option : external_) values[option] = ValueInFile(text, option);
+  for (const size_t option : external_) values[option] = ValuesInFile(text)[option];
   KIWI_ASSIGN_OR_RETURN(const std::string rewritten, RewriteText(text, values));
   const Result<std::unique_ptr<Config>> next = ReadNextStart(rewritten);
   if (!next.ok()) return next.status().WithContext("the server would not start with the new file");

@@ -84,7 +84,8 @@ class Config {
   std::vector<std::string> GetWords(std::string_view name) const { return At(IndexOf(name)).words; }
 
   // Returns the value that the file, the environment or the command line gave the option at the
-  // start or, after a Rewrite, would give it at the next start. Returns nullopt if none sets it.
+  // start or, after a Rewrite, would give it at the next start. Returns nullopt if none sets it,
+  // unless other options change its default (DerivedDefault).
   std::optional<Value> Configured(std::string_view name) const;
 
   // Registers `listener` to be called once for each Set that includes any of `names`.

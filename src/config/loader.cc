@@ -401,6 +401,11 @@ std::vector<Value> Loader::Values() const {
   for (size_t i = 0; i < Options().size(); ++i) {
     if (Options()[i].Has(kPath)) values[i].text = ResolvePath(WorkingDirectory(), values[i].text);
   }
+  for (const DerivedDefault& derived : DeriveDefaults(values)) {
+    const size_t i = IndexOf(derived.option);
+    if (places_[i].empty())
+      values[i] = ParseValueText(Options()[i], derived.text, /*verbatim=*/true, values[i]).value();
+  }
   return values;
 }
 

@@ -211,11 +211,12 @@ Result<std::string> RewriteIni(std::string_view text, std::span<const Value> val
     }
   }
   const auto ends = SectionEnds(lines, entries);
+  const std::vector<Value> implied = ValuesInFile(text);
   std::vector<std::string> tail;
   std::string_view tail_section;
   for (size_t i = 0; i < Options().size(); ++i) {
     const OptionSpec& row = Options()[i];
-    if (present[i] || !IsRewritten(i) || values[i].text == defaults[i].text) continue;
+    if (present[i] || !IsRewritten(i) || values[i].text == implied[i].text) continue;
     const std::vector<std::string> spelled = Spell(row.name, row, values[i], "");
     const auto end = ends.find(row.section);
     if (end == ends.end() && row.section != tail_section) {
@@ -232,9 +233,19 @@ Result<std::string> RewriteIni(std::string_view text, std::span<const Value> val
 
 }  // namespace
 
+std::vector<Value> ValuesInFile(std::string_view text) {
+  Loader loader;
+  (void)loader.ReadText(text, "");
+  return loader.Values();
+}
+
 Result<std::string> RewriteText(std::string_view text, std::span<const Value> values) {
   KIWI_ASSIGN_OR_RETURN(std::string rewritten, IsRedisConf(text) ? RewriteRedisConf(text, values)
                                                                  : RewriteIni(text, values));
+  // An added option may have changed the default of another one, which must then be written too.
+  if (rewritten != text && !IsRedisConf(text)) {
+    KIWI_ASSIGN_OR_RETURN(rewritten, RewriteIni(std::string(rewritten), values));
+  }
   if (rewritten != text) KIWI_RETURN_IF_ERROR(CheckReadsBack(rewritten, values));
   return rewritten;
 }

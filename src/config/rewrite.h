@@ -5,11 +5,16 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "config/option.h"
 
 namespace kiwi::config {
+
+// Returns the values of all options according to the configuration file `text`. Ignores errors,
+// because RewriteText reports them.
+std::vector<Value> ValuesInFile(std::string_view text);
 
 // Returns `text` updated to match `values`, which has an element for each of Options(). Lines whose
 // value has not changed are kept as they are. If an option has a non-default value but is missing

@@ -590,6 +590,10 @@ std::vector<Conflict> FindConflicts(std::span<const Value> values) {
   return conflicts;
 }
 
+std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values) {
+  return g_features.derive_defaults(values);
+}
+
 void SetFeatureOptions(FeatureOptions features) { g_features = features; }
 
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {

@@ -43,12 +43,20 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
+// Replaces the table's default of an option that no source sets. `text` must be a valid value.
+struct DerivedDefault {
+  std::string_view option;
+  std::string text;
+};
+
 // The options of Kiwi's features. Code in src/config is not allowed to include the features'
 // headers, so the program supplies their options at startup (server/tables.h).
 struct FeatureOptions {
   void (*add_rows)(TableBuilder* table) = nullptr;
   // Checks the rules that span several options, and returns the violations.
   std::vector<Conflict> (*find_conflicts)(std::span<const Value> values) = nullptr;
+  // Returns the defaults that depend on the values of other options.
+  std::vector<DerivedDefault> (*derive_defaults)(std::span<const Value> values) = nullptr;
 };
 // Call this before any other function in this file.
 void SetFeatureOptions(FeatureOptions features);
@@ -94,6 +102,7 @@ T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
   StoreValues(rows_of(options), values);
   return options;
 }
+std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values);
 // Returns the conflicts between the values.
 std::vector<Conflict> FindConflicts(std::span<const Value> values);
 

@@ -25,6 +25,7 @@
 #include "raft/node/node.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
+#include "storage/fs/process_files.h"
 
 namespace kiwi::datadir {
 namespace {
@@ -59,10 +60,13 @@ DataDir::DataDir(const DataDirOptions& options, Clock* clock)
       configured_id_(options.self.id != raft::kNoNode ? options.self.id : options.node.core.id),
       feature_level_(options.node.feature_level),
       staged_(dir_, keys_),
-      persistent_(options.log_engine != "memory") {}
+      persistent_(!options.cache_mode()) {}
 
 Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* clock) {
-  KIWI_ASSIGN_OR_RETURN(auto lock, LockDataDir(options.dir));
+  std::unique_ptr<storage::DirectoryLock> lock;
+  if (!options.cache_mode()) {
+    KIWI_ASSIGN_OR_RETURN(lock, LockDataDir(options.dir));
+  }
   std::unique_ptr<DataDir> disk(new DataDir(options, clock));
   Status opened = disk->ChooseIdentity(options);
   if (opened.ok()) {
@@ -105,13 +109,14 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
 // identity of a former member, because it has none of that member's entries or votes.
 Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const DataPlace place = PlaceOf(options);
-  const Result<Identity> stored = ReadIdentity(dir_, keys_);
+  const Result<Identity> stored =
+      persistent_ ? ReadIdentity(dir_, keys_) : ReadProcessIdentity(dir_, keys_);
   // kConfig means that the encryption key is missing. Fail without modifying the identity file, so
   // that the node can read it once the key is provided.
   if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
-    return ClearForToken(place, identity_);
+    return persistent_ ? ClearForToken(place, identity_) : Status();
   if (!IsUninitialized(place)) {
     if (identity_.token) return {};
     // The directory has data but no valid identity file. A misconfiguration is more likely than
@@ -284,7 +289,7 @@ Status DataDir::ClaimDirectory(const DataDirOptions& options) {
 Result<keyspace::CheckpointMeta> DataDir::OpenLogAndState(const DataDirOptions& options) {
   const std::vector<std::string> names = ListStateDirs(dir_);
   const bool ordinary = names.size() == 1 && label_.phase == DataLabel::Phase::kComplete &&
-                        !identity_.pending && options.log_engine != "memory";
+                        !identity_.pending && !options.cache_mode();
   std::optional<Result<keyspace::CheckpointMeta>> loaded;
   KIWI_RETURN_IF_ERROR(
       RunInParallel("kiwi-load", /*threads=*/2, ordinary ? 2 : 1, [&](size_t task) {
@@ -322,7 +327,7 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
     KIWI_RETURN_IF_ERROR(log_->Write(batch));
   }
   const DataPlace place = PlaceOf(options);
-  if (options.log_engine != "memory") {
+  if (!options.cache_mode()) {
     folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
   }
   KIWI_RETURN_IF_ERROR(CheckDiskId(place, label_, initial_.disk_id));
@@ -347,7 +352,7 @@ Status DataDir::OpenState(const DataDirOptions& options, const std::string& name
 }
 
 Status DataDir::MarkRun(const DataDirOptions& options) {
-  if (options.log_engine == "memory") return {};
+  if (options.cache_mode()) return {};
   std::string boot_id = options.boot_id;
   if (boot_id.empty()) {
     // Without a boot id, assume that the machine has rebooted before every start.
@@ -396,16 +401,18 @@ Status DataDir::AdoptCheckpoint(const DataDirOptions& options,
     // member can miss that entry.
     host.meta.membership.index = loaded_index_ + (bootstraps() && identity_.donates() ? 1 : 0);
     // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on
-    // disk.
+    // disk. The cache mode replays nothing.
     {
       const keyspace::StripeLock lock(*loaded_.keyspace, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
       if (bootstraps() && !identity_.donates() && loaded_.keyspace->settled())
         commands::RecordConfiguredSettings(loaded_.keyspace->records(), options.keyspace);
-      loaded_.checkpointer->Begin(
-          {loaded_index_, EncodeCheckpointHost({host.meta, loaded_.entry_time})});
+      if (persistent_) {
+        loaded_.checkpointer->Begin(
+            {loaded_index_, EncodeCheckpointHost({host.meta, loaded_.entry_time})});
+      }
     }
-    KIWI_RETURN_IF_ERROR(loaded_.checkpointer->Run());
+    if (persistent_) KIWI_RETURN_IF_ERROR(loaded_.checkpointer->Run());
     KIWI_RETURN_IF_ERROR(BeginLog(host.meta));
   } else if (loaded.host.empty()) {
     return {StatusCode::kCorruption,
@@ -574,13 +581,13 @@ Status DataDir::SetIdentity(const Identity& identity) {
   return StoreIdentity();
 }
 
-// With the `memory` log engine, the identity must not outlive the in-memory data, so the identity
-// file is kept only while a join token is pending.
+// In the cache mode, the identity must not outlive the data, so it is stored only while a join
+// token is pending.
 Status DataDir::StoreIdentity() {
   MutexLock lock(label_mu_);
   const Identity now = identity();
-  if (persistent_ || now.pending) return WriteIdentity(dir_, now, keys_);
-  return RemoveMirrored(dir_ + "/" + kIdentityFileName);
+  if (persistent_) return WriteIdentity(dir_, now, keys_);
+  return now.pending ? WriteProcessIdentity(dir_, now, keys_) : RemoveNote(kIdentityFileName);
 }
 
 Result<std::string> DataDir::RefreshStaged() {
@@ -663,12 +670,30 @@ void DataDir::MarkCleanShutdown() {
 
 // --- Other files ---
 
+Result<std::optional<std::string>> DataDir::ReadNote(const std::string& name) const {
+  const std::string path = dir_ + "/" + name;
+  return persistent_ ? ReadSmallFile(path) : storage::ReadProcessFile(path);
+}
+
+Status DataDir::WriteNote(const std::string& name, std::string_view bytes) const {
+  const std::string path = dir_ + "/" + name;
+  return persistent_ ? storage::ReplaceFile(path, bytes) : storage::WriteProcessFile(path, bytes);
+}
+
+Status DataDir::RemoveNote(const std::string& name) const {
+  const std::string path = dir_ + "/" + name;
+  if (persistent_) return storage::RemoveAll(path);
+  storage::RemoveProcessFile(path);
+  return {};
+}
+
 Status DataDir::CheckFolders() const {
   for (const storage::FolderWatch& folder : folders_) KIWI_RETURN_IF_ERROR(folder.Check());
   return {};
 }
 
 Status DataDir::CheckFreeSpace() const {
+  if (!persistent_) return {};
   KIWI_RETURN_IF_ERROR(datadir::CheckFreeSpace(dir_));
   return datadir::CheckFreeSpace(log_path_);
 }

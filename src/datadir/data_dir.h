@@ -11,6 +11,9 @@
 // while the mark is set. There are two loss marks: DataLabel::repairing is used after damage, and
 // the run mark (log_summary.h) after a machine crash. README.md walks through a repair step by
 // step.
+//
+// In the cache mode the directory is neither created nor locked. It holds at most a staged file and
+// unnamed scratch files. State for the next start by exec is in storage/fs/process_files.h.
 #pragma once
 
 #include <atomic>
@@ -84,7 +87,7 @@ class DataDir {
   raft::DurableLog& log() { return *log_; }
   // Returns the last log index covered by the checkpoint that Open loaded.
   raft::LogIndex loaded_index() const { return loaded_index_; }
-  // Returns false if the configured log engine is `memory`.
+  // Returns false in the cache mode (DataDirOptions::cache_mode).
   bool persistent() const { return persistent_; }
   // Returns false if the log is only in memory: either persistent() is false, or Open has
   // substituted an empty log for an uninitialized or damaged one.
@@ -157,6 +160,12 @@ class DataDir {
 
   // --- Other files ---
 
+  // A note is a small file for the node's next start, made by SmallFileFormat::Pack. It is durable
+  // if persistent() is true, and otherwise survives only a restart by exec. ReadNote returns
+  // nullopt if there is no such note. These methods may block.
+  Result<std::optional<std::string>> ReadNote(const std::string& name) const;
+  Status WriteNote(const std::string& name, std::string_view bytes) const;
+  Status RemoveNote(const std::string& name) const;
   // Checks that the data and log directories still exist. May block.
   Status CheckFolders() const;
   // Returns kNoSpace if the disk is too full for the node to join or bootstrap a cluster at its
@@ -226,7 +235,7 @@ class DataDir {
     raft::Term term = 0;  // `term` and `index` give the log position of the ACL users in `records`.
     raft::LogIndex index = 0;
   } surviving_;
-  bool persistent_ = true;                     // False with the log engine `memory`.
+  bool persistent_ = true;                     // False in the cache mode.
   std::vector<storage::FolderWatch> folders_;  // The data and log directories.
   Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is written to disk.
   DataLabel label_;

@@ -14,6 +14,7 @@
 #include "raft/identity/protocol.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
+#include "storage/fs/process_files.h"
 
 namespace kiwi::datadir {
 
@@ -25,22 +26,9 @@ constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID"
 
 using Commands = decltype(identity::JoinToken::commands);
 
-}  // namespace
-
-Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
-                     const identity::JoinToken& token) {
-  const raft::NodeId id = identity::FindReservation(token, node)->node;
-  return {.disk = token.membership.Find(id)->disk_id,
-          .token = token,
-          .node_id = id,
-          .configured_id = configured_id,
-          .pending = true};
-}
-
-Result<Identity> ReadIdentity(const std::string& dir,
-                              const std::shared_ptr<const storage::Keyring>& keys) {
-  const std::string path = dir + "/" + kIdentityFileName;
-  KIWI_ASSIGN_OR_RETURN(const auto stored, kIdentityFormat.Read<Identity>(path, &ReadMirrored));
+Result<Identity> ReadIdentityWith(decltype(ReadSmallFile)* read, const std::string& path,
+                                  const std::shared_ptr<const storage::Keyring>& keys) {
+  KIWI_ASSIGN_OR_RETURN(const auto stored, kIdentityFormat.Read<Identity>(path, read));
   Identity identity = stored.value_or(Identity());
   if (!identity.token) return identity;
   const Commands sealed = std::exchange(identity.token->commands, {});
@@ -59,15 +47,49 @@ Result<Identity> ReadIdentity(const std::string& dir,
   return identity;
 }
 
-Status WriteIdentity(const std::string& dir, Identity identity,
-                     const std::shared_ptr<const storage::Keyring>& keys) {
+Result<std::string> PackIdentity(Identity identity,
+                                 const std::shared_ptr<const storage::Keyring>& keys) {
   if (identity.token && !identity.token->commands.empty()) {
     KIWI_ASSIGN_OR_RETURN(std::string sealed,
                           storage::SealText(keys, {storage::FileRole::kUsers, identity.disk},
                                             Encode(identity.token->commands)));
     identity.token->commands = {{std::move(sealed)}};
   }
-  return WriteMirrored(dir + "/" + kIdentityFileName, kIdentityFormat.Pack(identity));
+  return kIdentityFormat.Pack(identity);
+}
+
+}  // namespace
+
+Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
+                     const identity::JoinToken& token) {
+  const raft::NodeId id = identity::FindReservation(token, node)->node;
+  return {.disk = token.membership.Find(id)->disk_id,
+          .token = token,
+          .node_id = id,
+          .configured_id = configured_id,
+          .pending = true};
+}
+
+Result<Identity> ReadIdentity(const std::string& dir,
+                              const std::shared_ptr<const storage::Keyring>& keys) {
+  return ReadIdentityWith(&ReadMirrored, dir + "/" + kIdentityFileName, keys);
+}
+
+Status WriteIdentity(const std::string& dir, Identity identity,
+                     const std::shared_ptr<const storage::Keyring>& keys) {
+  KIWI_ASSIGN_OR_RETURN(const std::string bytes, PackIdentity(std::move(identity), keys));
+  return WriteMirrored(dir + "/" + kIdentityFileName, bytes);
+}
+
+Result<Identity> ReadProcessIdentity(const std::string& dir,
+                                     const std::shared_ptr<const storage::Keyring>& keys) {
+  return ReadIdentityWith(&storage::ReadProcessFile, dir + "/" + kIdentityFileName, keys);
+}
+
+Status WriteProcessIdentity(const std::string& dir, Identity identity,
+                            const std::shared_ptr<const storage::Keyring>& keys) {
+  KIWI_ASSIGN_OR_RETURN(const std::string bytes, PackIdentity(std::move(identity), keys));
+  return storage::WriteProcessFile(dir + "/" + kIdentityFileName, bytes);
 }
 
 bool IsUninitialized(const DataPlace& place) {
@@ -189,7 +211,7 @@ Status StagedFile::CopyTo(storage::Files& files) const {
 
 Status StagedFile::Remove() {
   unfinished_.reset();
-  return storage::RemoveAll(folder_);
+  return storage::Exists(folder_) ? storage::RemoveAll(folder_) : Status();
 }
 
 }  // namespace kiwi::datadir

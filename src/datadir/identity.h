@@ -62,6 +62,14 @@ Status WriteIdentity(
     const std::string& dir, Identity identity,
     const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
+// The cache mode keeps a pending identity in a process file (storage/fs/process_files.h) instead,
+// because no identity may outlive the data. The two functions work like the ones above.
+Result<Identity> ReadProcessIdentity(const std::string& dir,
+                                     const std::shared_ptr<const storage::Keyring>& keys = nullptr);
+Status WriteProcessIdentity(
+    const std::string& dir, Identity identity,
+    const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
+
 // Returns true if there is no data label, no state directory and no log at `place`.
 bool IsUninitialized(const DataPlace& place);
 // Removes the existing data at `place`, so that a pending identity::JoinToken can be carried out at

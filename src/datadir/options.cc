@@ -53,11 +53,11 @@ raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options) {
 
 StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id) {
   StateOptions state{.data_dir = options.dir,
-                     .in_memory = options.log_engine == "memory",
+                     .scratch = options.cache_mode(),
                      .fault_fs = options.fault_fs,
                      .keys = options.keys,
                      .owner = disk_id};
-  if (state.in_memory || options.log_engine == raft::kSegmentsEngine) return state;
+  if (state.scratch || options.log_engine == raft::kSegmentsEngine) return state;
   storage::BackendOptions& backend = state.backend.emplace();
   backend.name = options.log_engine;
   backend.write_buffer_bytes = kStateBufferBytes;
@@ -80,18 +80,20 @@ config::Rows DataDirRows(DataDirOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Text("storage.dir", &o.dir, "./data", kRedis | kBasic,
-           "Data directory. It is created if missing, and locked against a second server."),
+           "Data directory. It is created if missing, and locked against a second server. With "
+           "storage.backend memory it may be missing or read-only."),
       Enum("storage.backend", &o.log_engine, kFromField, "segments", 0,
            "Engine that stores the Raft log and the checkpoints. segments: Kiwi's own file format, "
            "with the fastest durable writes. With every engine, all data must fit in memory. "
-           "Existing data can only be opened with the engine that wrote them. memory stores "
-           "nothing, for tests.",
+           "Existing data can only be opened with the engine that wrote them. memory: the "
+           "cache mode, which needs no disk, and evicts keys by default (docs/guides/cache.md).",
            "raft.log-engine", storage::BackendNames),
       Text("raft.log-dir", &o.log_dir, "", 0,
            "Directory of the Raft log, for example on another disk; empty: the subdirectory log of "
            "dir. The server refuses to start if it has data but finds no log there."),
       Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded, 0,
-            "Memory for the newest entries of the log."),
+            "Memory for the newest entries of the log. With storage.backend memory, a member that "
+            "was absent needs a snapshot if it has missed more than this."),
       Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, 0,
             "Memory that the log engines rocksdb and leveldb use to buffer writes."),
       Bytes("storage.scrub-bytes-per-second", &o.scrub.bytes_per_second, kFromField, 0, kUnbounded,

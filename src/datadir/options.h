@@ -37,7 +37,7 @@ struct DataDirOptions {
   bool cluster_enabled = false;
   std::string dir = "data";
   std::string log_dir;  // The default is <dir>/log.
-  // The storage engine of the log and the checkpoints. With "memory", nothing is stored on disk.
+  // The storage engine of the log and the checkpoints. "memory" selects the cache mode.
   std::string log_engine = "segments";
   // The write buffer of the storage backend, if the log engine uses one.
   size_t log_buffer_bytes = 32 << 20;
@@ -52,6 +52,9 @@ struct DataDirOptions {
   std::function<void()> restart_now;              // See SnapshotKeeperOptions::restart_now.
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
+
+  // Returns true if the node stores nothing on disk, and does not need `dir` (decision 092).
+  bool cache_mode() const { return log_engine == "memory"; }
 };
 
 // Returns the configuration table rows for DataDirOptions. The `keyspace` and `node` members are

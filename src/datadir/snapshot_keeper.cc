@@ -159,7 +159,7 @@ Result<std::unique_ptr<raft::SnapshotStage>> SnapshotKeeper::StageSnapshot() {
   Result<std::shared_ptr<StateStore>> store = StateStore::Open(options_.state, name);
   if (!store.ok()) {
     // Remove the new directory. Otherwise each of the sender's many retries would leave one behind.
-    if (!options_.state.in_memory) (void)RemoveStateDir(options_.state.data_dir, name);
+    if (!options_.state.scratch) (void)RemoveStateDir(options_.state.data_dir, name);
     staging_.store(false);
     return store.status().WithContext("cannot stage a snapshot");
   }

@@ -78,8 +78,8 @@ Result<std::shared_ptr<StateStore>> StateStore::Open(const StateOptions& options
                                                      const std::string& name) {
   std::shared_ptr<StateStore> store(new StateStore(options, name));
   const std::string path = options.data_dir + "/" + name;
-  if (options.in_memory) {
-    store->stored_ = storage::OpenMemoryFiles();
+  if (options.scratch) {
+    store->stored_ = storage::OpenScratchFiles(options.data_dir);
   } else if (std::optional<storage::BackendOptions> backend = options.backend) {
     backend->path = path;
     backend->fault_fs = options.fault_fs;
@@ -96,7 +96,7 @@ Result<std::shared_ptr<StateStore>> StateStore::Open(const StateOptions& options
 StateStore::~StateStore() {
   files_.reset();
   stored_.reset();
-  if (!retired_.load() || options_.in_memory) return;
+  if (!retired_.load() || options_.scratch) return;
   if (const Status status = RemoveStateDir(options_.data_dir, name_); !status.ok()) {
     KIWI_LOG(kWarn, "cannot remove an old state directory, the next start tries again error=\"{}\"",
              status.ToString());
@@ -117,6 +117,7 @@ Status StateStore::SyncDiverged() {
 }
 
 Result<std::string> StateStore::KeepEvidence() const {
+  if (options_.scratch) return Status(StatusCode::kUnavailable, "this node stores nothing on disk");
   const std::string dir = options_.data_dir + "/";
   const std::string state = dir + name_ + "/";
   const std::string link = dir + kEvidenceName;
@@ -139,7 +140,6 @@ Result<std::string> StateStore::KeepEvidence() const {
 }
 
 uint64_t StateStore::disk_bytes() const {
-  if (options_.in_memory) return 0;
   const auto file = stored_->Open(keyspace::kCheckpointName);
   return file.ok() ? (*file)->size() : 0;
 }

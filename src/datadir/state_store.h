@@ -58,7 +58,7 @@ Status RemoveStateDir(const std::string& data_dir, const std::string& name);
 
 struct StateOptions {
   std::string data_dir;
-  bool in_memory = false;                         // Nothing is stored on disk.
+  bool scratch = false;  // Use storage::OpenScratchFiles, and create no state directory.
   storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the store.
   // The storage engine for checkpoints, or nullopt for plain files. StateStore fills in the
   // engine's path and fault_fs.

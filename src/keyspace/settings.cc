@@ -58,10 +58,11 @@ constexpr Setting kAll[] = {
          "Number of messages of each producer that XADD IDMP remembers in a new stream. "
          "XCFGSET changes it for one stream. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory,
-     Bytes("storage.maxmemory", {}, kFromField, 0, kUnbounded, kRedis | kMutable | kBasic,
-           "Memory limit for the data. Above it, keys are evicted or commands that need more "
-           "memory are refused (see maxmemory-policy); 0: no limit. Equal "
-           "on all nodes.")},
+     Bytes(
+         "storage.maxmemory", {}, kFromField, 0, kUnbounded, kRedis | kMutable | kBasic,
+         "Memory limit for the data. Above it, keys are evicted or commands that need more "
+         "memory are refused (see maxmemory-policy); 0: no limit. With storage.backend memory, the "
+         "default follows from the container's memory limit. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory_policy,
      Enum("storage.maxmemory-policy", {}, kFromField,
           "volatile-lru|volatile-lfu|volatile-random|volatile-ttl|allkeys-lru|allkeys-lfu|allkeys-"
@@ -71,7 +72,8 @@ constexpr Setting kAll[] = {
           "policies only keys with a time to live. They evict the least recently used (lru), the "
           "least frequently used (lfu), a combination of both that has the best hit rate (lrfu), "
           "the least recently modified (lrm), random keys, or those that expire soonest (ttl). "
-          "noeviction refuses writes instead. Equal on all nodes.")},
+          "noeviction refuses writes instead. With storage.backend memory, the default is "
+          "allkeys-lrfu. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
          "Number of keys sampled for each eviction. Higher values are more accurate but use more "

@@ -15,6 +15,7 @@
 #include "commands/shared_state.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
+#include "keyspace/checkpoint_file.h"
 #include "keyspace/feature_level.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
@@ -680,6 +681,10 @@ bool Applier::BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block
 }
 
 Status Applier::RunCheckpoint(const raft::CheckpointPace& pace) { return checkpointer_->Run(pace); }
+
+void Applier::DropCheckpoint() {
+  (void)snapshots_->store()->files().Remove(keyspace::kCheckpointName);
+}
 
 Result<std::unique_ptr<raft::SnapshotReader>> Applier::OpenSnapshot(size_t chunk_bytes) {
   if (snapshots_->disputed()) {

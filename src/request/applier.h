@@ -94,6 +94,7 @@ class Applier final : public raft::StateMachine {
   uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
   bool Receiving() const override { return keyspace_->uploads().any(); }
   void CancelCheckpoint() override { checkpointer_->Cancel(); }
+  void DropCheckpoint() override;
   Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes) override;
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot() override;
   Status InstallSnapshot(raft::SnapshotStage& stage) override;

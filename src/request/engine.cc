@@ -33,10 +33,21 @@ constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
+constexpr uint64_t kTailBytesWithoutPeers = 64 << 10;
 
 // The keyspace that LeaveMemory leaks. The pointer keeps leak checkers quiet, and is volatile so
 // that the compiler keeps the stores.
 const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
+
+// Spares the node the work and the memory that only a disk or a peer would need.
+void AdaptToLog(const datadir::DataDirOptions& options, bool on_disk, raft::NodeOptions* node) {
+  const bool has_peers = options.self.raft_port != 0;
+  node->log_on_disk = on_disk;
+  node->log_records = on_disk || has_peers;
+  node->log_tail_bytes = options.log_cache_bytes;
+  if (!on_disk) node->fsync = raft::FsyncMode::kNo;
+  if (!has_peers) node->core.max_tail_bytes = kTailBytesWithoutPeers;
+}
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
   const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(0),
@@ -78,7 +89,7 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   node.core.applied = disk_->loaded_index();
   node.clock = loaded.entry_time;
   node.disk_id = disk_->disk_id();
-  node.log_on_disk = disk_->log_on_disk();
+  AdaptToLog(options, disk_->log_on_disk(), &node);
   if (disk_->log_on_disk()) {
     node.last_run =
         applier_->watch().Open(disk_->path(), disk_->disk_id(), disk_->log().LastIndex());
@@ -407,10 +418,9 @@ void Engine::AddStorageStats(metrics::Report& out) {
               });
   for (const auto& [folder, path] :
        {std::pair("data", disk_->path()), std::pair("log", disk_->log_path())}) {
-    // This fails for the memory backend, which has no folder. The disk gauges are then omitted.
     const Result<storage::DiskSpace> space = storage::DiskSpaceOf(path);
     const storage::DiskSpace bytes = space.ok() ? *space : storage::DiskSpace();
-    const metrics::Rows disk = rows.With("folder", folder).If(space.ok());
+    const metrics::Rows disk = rows.With("folder", folder).If(space.ok() && disk_->persistent());
     disk.Gauge({"kiwi_disk_free_bytes",
                 "Free space for the server on the disk of a folder: data or log (the Raft log)."},
                bytes.free_bytes);

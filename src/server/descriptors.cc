@@ -82,7 +82,7 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
     reserved += 2 * static_cast<int64_t>(links);
   }
   if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
-  if (options->engine.log_engine != "memory") {
+  if (!options->engine.cache_mode()) {
     // There is one storage backend for the log, one for the state and, in a cluster, one for an
     // incoming snapshot. Together they get at most half of the open file limit.
     const int64_t backends = options->cluster ? 3 : 2;

@@ -88,6 +88,8 @@ std::vector<Conflict> FindTlsConflicts(std::span<const config::Value> values) {
 
 // --- startup ---
 
+bool IsCache(const Config& config) { return config.Read(datadir::DataDirRows).cache_mode(); }
+
 PortNumbers PortsOf(const Config& config) {
   const sentinel::SentinelOptions sentinel = config.Read(sentinel::SentinelRows);
   PortNumbers ports;
@@ -260,7 +262,8 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   options->peers = membership::MakePeers(member, self);
   options->peers.sets_users = !users.password.empty() || users.lists_users();
   options->peers.cache = options->engine.log_engine == "memory";
-  KIWI_ASSIGN_OR_RETURN(self.id, membership::ReadOwnId(options->engine.dir, self.id));
+  KIWI_ASSIGN_OR_RETURN(
+      self.id, membership::ReadOwnId(options->engine.dir, options->engine.cache_mode(), self.id));
   options->engine.node.core.id = options->audit.node_id = self.id;
   options->client_address = membership::ClientAddressOf(self);
   options->cluster_enabled = options->engine.cluster_enabled = member.cluster_enabled;
@@ -305,7 +308,7 @@ Status CheckWriteAccess(const Config& config) {
   config::ErrorList errors;
   for (const std::string_view option : {"dir", "raft.log-dir", "logfile", "log.audit-file"}) {
     const std::string path = config.GetText(option);
-    if (path.empty()) continue;
+    if (path.empty() || (option.ends_with("dir") && IsCache(config))) continue;
     if (const int error = WriteAccessError(option.ends_with("dir") ? path + "/" : path);
         error != 0) {
       errors.Add({StatusCode::kConfig,
@@ -320,6 +323,7 @@ Status CheckWriteAccess(const Config& config) {
 }
 
 Status CheckFolders(const Config& config) {
+  if (IsCache(config)) return {};
   for (const std::string_view option : {"dir", "raft.log-dir"}) {
     const std::string folder = config.GetText(option);
     if (folder.empty()) continue;

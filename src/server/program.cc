@@ -220,6 +220,13 @@ void WarnOfRedisFiles(const config::Config& config) {
   }
 }
 
+void LogCacheMode(const config::Config& config) {
+  KIWI_LOG(kInfo, "running as a cache, nothing is stored on disk maxmemory={} policy={}",
+           config.GetNumber("maxmemory"), config.GetText("maxmemory-policy"));
+  if (!config.Configured("maxmemory"))
+    KIWI_LOG(kWarn, "no container limits the memory of this cache, so set maxmemory");
+}
+
 // Returns `errors`, followed by all other errors that can be found without starting. `config` is
 // null if its file could not be read.
 Status FindAllErrors(const config::Config* config, config::ErrorList errors) {
@@ -291,6 +298,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   errors.Add(checked.status());
   if (!checked.ok()) return Fail(FindAllErrors(&config, errors));
   ServerOptions& options = *checked;
+  if (options.engine.cache_mode()) LogCacheMode(config);
   commands::Renames::SetLocal(options.renames);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);

@@ -4,6 +4,7 @@
 
 #include "commands/core/spec.h"
 #include "config/table.h"
+#include "server/cache_defaults.h"
 #include "server/options.h"
 
 namespace kiwi::commands {
@@ -88,8 +89,9 @@ namespace kiwi::server {
 
 void InstallTables() {
   commands::SetFamilySource(commands::AllFamilies);
-  config::SetFeatureOptions(
-      {.add_rows = AddFeatureOptions, .find_conflicts = FindFeatureConflicts});
+  config::SetFeatureOptions({.add_rows = AddFeatureOptions,
+                             .find_conflicts = FindFeatureConflicts,
+                             .derive_defaults = DeriveCacheDefaults});
 }
 
 }  // namespace kiwi::server

@@ -481,8 +481,9 @@ identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
   return peers;
 }
 
-Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured) {
-  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
+Result<raft::NodeId> ReadOwnId(const std::string& dir, bool cache_mode, raft::NodeId configured) {
+  const Result<datadir::Identity> stored =
+      cache_mode ? datadir::ReadProcessIdentity(dir) : datadir::ReadIdentity(dir);
   // Ignore a damaged identity file here; it is reported later, when the engine is opened.
   if (!stored.ok() || !stored->token) return configured;
   if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;

@@ -68,9 +68,9 @@ raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
 // Returns the nodes that an uninitialized node contacts in order to join. The hosts of a NodeSet
 // are left out, because they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
-// Returns the node id stored in `dir`, or `configured` if none is stored. Returns kConfig if `dir`
-// belongs to another node.
-Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
+// Returns the node id in the stored identity, or `configured` if none is stored. Returns kConfig if
+// `dir` belongs to another node.
+Result<raft::NodeId> ReadOwnId(const std::string& dir, bool cache_mode, raft::NodeId configured);
 
 struct NodeSetOptions {
   std::string host_pattern;  // Empty if the node is not part of a NodeSet.

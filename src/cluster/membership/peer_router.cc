@@ -84,6 +84,7 @@ void PeerRouter::OnMessage(raft::Message&& message) {
       parts_.node->membership().voters.size() == 1) {
     return;
   }
+  if (!message.entries.empty() && parts_.node->backlogged()) return;
   parts_.node->driver().Step(std::move(message));
 }
 
@@ -189,6 +190,10 @@ void PeerRouter::ReportSnapshot(raft::NodeId peer, bool success) {
 }
 
 raft::LogIndex PeerRouter::FirstIndex() { return parts_.log->FirstIndex(); }
+
+Status PeerRouter::ProvideCheckpoint(raft::LogIndex index) {
+  return parts_.node->ProvideCheckpoint(index);
+}
 
 uint64_t PeerRouter::AppendedBytes() { return parts_.node->persister().appended_bytes(); }
 

@@ -100,6 +100,7 @@ class PeerRouter final : public raft::Peers,
   // --- raft::SnapshotHost ---
   void ReportSnapshot(raft::NodeId peer, bool success) override;
   raft::LogIndex FirstIndex() override;
+  Status ProvideCheckpoint(raft::LogIndex index) override;
   uint64_t AppendedBytes() override;
   Status SnapshotStaged(raft::Message message, std::unique_ptr<raft::SnapshotStage> stage) override;
 

@@ -15,7 +15,6 @@
 #include "raft/identity/cache.h"
 #include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
-#include "storage/fs/filesystem.h"
 
 namespace kiwi::recovery {
 namespace {
@@ -98,10 +97,7 @@ std::string DescribeJob(const identity::Job& job, const Status& activity) {
 }  // namespace
 
 JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity)
-    : local_(local),
-      identity_(*identity),
-      path_(local.engine->disk().path() + "/" + datadir::kJobFileName),
-      healer_(local, identity) {
+    : local_(local), identity_(*identity), healer_(local, identity) {
   identity_.SetJobHandler([this](const identity::Request& request) -> Result<std::string> {
     const auto* const store = std::get_if<identity::StoreJob>(&request);
     if (store == nullptr) {
@@ -116,30 +112,31 @@ JobService::JobService(const membership::LocalNode& local, membership::IdentityS
 }
 
 void JobService::Load() {
-  const auto read = [this]() -> Result<Stored> {
-    KIWI_ASSIGN_OR_RETURN(const auto sealed, kJobFormat.Read<std::string>(path_));
-    KIWI_ASSIGN_OR_RETURN(
-        const std::string bytes,
-        storage::UnsealText(local_.engine->disk().shared_keys(), kJobBinding, sealed.value_or("")));
+  datadir::DataDir& disk = local_.engine->disk();
+  const Result<std::optional<std::string>> note = disk.ReadNote(datadir::kJobFileName);
+  if (note.ok() && !*note) return;
+  const auto read = [&]() -> Result<Stored> {
+    KIWI_RETURN_IF_ERROR(note.status());
+    KIWI_ASSIGN_OR_RETURN(const auto sealed, kJobFormat.Unpack<std::string>(note->value_or("")));
+    KIWI_ASSIGN_OR_RETURN(const std::string bytes,
+                          storage::UnsealText(disk.shared_keys(), kJobBinding, sealed));
     std::optional<Stored> stored = Decode<Stored>(bytes);
     if (!stored) return kJobFormat.Damaged();
     return *std::move(stored);
   };
-  if (!storage::Exists(path_)) return;
   Result<Stored> stored = read();
   if (!stored.ok()) {
     KIWI_LOG(kWarn, "dropping an unreadable recovery job error=\"{}\"", stored.status().message());
-    (void)storage::RemoveAll(path_);
+    (void)disk.RemoveNote(datadir::kJobFileName);
     return;
   }
   // A cache that has lost its membership must not revive a cluster that may have been created anew.
   if (identity::IsHealingJob(stored->job) && !local_.engine->disk().identity().token) {
-    (void)storage::RemoveAll(path_);
+    (void)disk.RemoveNote(datadir::kJobFileName);
     return;
   }
   // The data directory keeps the staged file while there is a job. A crash may have left the file
   // behind although the node already has its data.
-  datadir::DataDir& disk = local_.engine->disk();
   const identity::NodeView self = local_.engine->Describe({});
   if (HasBegunAnyPart(stored->job, self) && self.disk == identity::Disk::kIntact)
     (void)disk.staged().Remove();
@@ -169,12 +166,13 @@ std::shared_ptr<const JobService::Stored> JobService::held() const {
 Status JobService::Replace(std::shared_ptr<const Stored> next) {
   if (next == nullptr) {
     // A job that reappears after a crash is over, and is removed again.
-    (void)storage::RemoveAll(path_);
+    (void)local_.engine->disk().RemoveNote(datadir::kJobFileName);
   } else {
     KIWI_ASSIGN_OR_RETURN(
         const std::string sealed,
         storage::SealText(local_.engine->disk().shared_keys(), kJobBinding, Encode(*next)));
-    KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, kJobFormat.Pack(sealed)));
+    KIWI_RETURN_IF_ERROR(
+        local_.engine->disk().WriteNote(datadir::kJobFileName, kJobFormat.Pack(sealed)));
   }
   identity_.NoteJob(next != nullptr ? DescribeJob(next->job, {}) : "");
   MutexLock lock(mu_);

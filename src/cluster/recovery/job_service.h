@@ -65,7 +65,6 @@ class JobService {
 
   const membership::LocalNode local_;
   membership::IdentityService& identity_;
-  const std::string path_;
   Mutex file_mu_;  // Serializes changes of the job.
   mutable Mutex mu_;
   std::shared_ptr<const Stored> held_ KIWI_GUARDED_BY(mu_);

@@ -17,6 +17,7 @@
 #include "cluster/shards/plan/snapshot.h"
 #include "commands/shared_state.h"
 #include "config/config.h"
+#include "datadir/options.h"
 #include "request/engine.h"
 #include "request/memory/usage.h"
 #include "request/request_path.h"
@@ -49,6 +50,7 @@ Space MachineMemory() {
 
 Space FullestDisk(const config::Config& config) {
   Space fullest;
+  if (config.Read(datadir::DataDirRows).cache_mode()) return fullest;
   for (const std::string& folder : {config.GetText("dir"), config.GetText("raft.log-dir")}) {
     const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
     if (!disk.ok() || (fullest.total_bytes != 0 && fullest.free_bytes <= disk->free_bytes))

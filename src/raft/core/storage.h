@@ -96,6 +96,9 @@ class Storage : public LogReader {
   virtual uint64_t BytesOnDisk(LogIndex /*lo*/, LogIndex /*hi*/, uint64_t /*max_bytes*/) const {
     return 0;
   }
+  // Frees the copies in memory of the entries up to `index`, if they can be read from disk instead.
+  // May run concurrently with a mutation.
+  virtual void ReleaseCache(LogIndex /*index*/) {}
   // Like Entries, but returns nullopt instead of waiting for a mutation that is using the disk.
   virtual std::optional<Result<std::vector<Entry>>> TryEntries(LogIndex lo, LogIndex hi,
                                                                uint64_t max_bytes) const {

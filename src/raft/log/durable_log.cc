@@ -95,6 +95,11 @@ uint64_t DurableLog::BytesOnDisk(LogIndex lo, LogIndex hi, uint64_t max_bytes) c
   return state_.BytesBelowCache(lo, end);
 }
 
+void DurableLog::ReleaseCache(LogIndex index) {
+  MutexLock lock(mu_);
+  state_.ReleaseCache(index);
+}
+
 Result<std::vector<Entry>> DurableLog::Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const {
   if (auto cached = CachedEntries(lo, hi, max_bytes)) return *std::move(cached);
   ReaderLock reading(rewrite_mu_);

@@ -44,6 +44,7 @@ class DurableLog : public Storage {
   Status Compact(LogIndex index) final;
   uint64_t SizeBytes() const final;
   uint64_t BytesOnDisk(LogIndex lo, LogIndex hi, uint64_t max_bytes) const final KIWI_EXCLUDES(mu_);
+  void ReleaseCache(LogIndex index) override KIWI_EXCLUDES(mu_);
   std::optional<Result<std::vector<Entry>>> TryEntries(LogIndex lo, LogIndex hi,
                                                        uint64_t max_bytes) const final;
 

@@ -266,6 +266,13 @@ void LogState::DropEntries(LogIndex from) {
   while (!term_runs_.empty() && term_runs_.back().first >= from) term_runs_.pop_back();
 }
 
+void LogState::ReleaseCache(LogIndex index) {
+  while (!cache_.empty() && cache_.front().index <= index) {
+    cache_bytes_ -= cache_.front().bytes().size();
+    cache_.pop_front();
+  }
+}
+
 void LogState::ShrinkCache() {
   while (cache_bytes_ > cache_bytes_max_ && cache_.size() > 1) {
     cache_bytes_ -= cache_.front().bytes().size();

@@ -52,6 +52,8 @@ class LogState {
   // Returns the index of the oldest cached entry. That is last_index() + 1 if none is cached.
   LogIndex cached_first() const { return last_index_ + 1 - cache_.size(); }
   const Entry& cached(LogIndex index) const { return cache_[index - cached_first()]; }
+  // Removes the entries up to `index` from the cache, even the last one.
+  void ReleaseCache(LogIndex index);
   // Returns the payload bytes of the uncached entries in [lo, end). The whole range must be in the
   // log.
   uint64_t BytesBelowCache(LogIndex lo, LogIndex end) const;

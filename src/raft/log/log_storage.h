@@ -1,5 +1,5 @@
-// Stores the durable Raft log in a dedicated storage backend (RocksDB, LevelDB or memory). Each
-// Write() is one backend batch.
+// Stores the durable Raft log in a dedicated storage backend (RocksDB or LevelDB). Each Write() is
+// one backend batch.
 #pragma once
 
 #include <cstdint>

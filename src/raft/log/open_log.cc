@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "raft/log/log_storage.h"
+#include "raft/log/memory_log.h"
 #include "raft/log/segment_log.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
@@ -31,7 +32,6 @@ std::string_view EngineOf(const std::vector<std::string>& names) {
 }
 
 Status CheckEngine(const storage::BackendOptions& options) {
-  if (options.name == "memory") return {};
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(options.path));
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names,
                         storage::DiskFiles(options.path, options.fault_fs).List());
@@ -46,6 +46,8 @@ Status CheckEngine(const storage::BackendOptions& options) {
 }  // namespace
 
 Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options) {
+  if (options.backend.name == kMemoryEngine)
+    return std::unique_ptr<DurableLog>(std::make_unique<MemoryLog>());
   KIWI_RETURN_IF_ERROR(CheckEngine(options.backend));
   if (options.backend.name == kSegmentsEngine) {
     KIWI_ASSIGN_OR_RETURN(std::unique_ptr<SegmentLog> log,

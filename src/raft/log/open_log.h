@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 
 struct OpenLogOptions {
-  // backend.name selects the engine: "segments", or the name of a storage backend.
+  // backend.name selects the engine: "segments", "memory", or the name of a storage backend.
   storage::BackendOptions backend;
   uint64_t cache_bytes = uint64_t{16} << 20;    // payload bytes of the newest entries in memory
   uint64_t segment_bytes = uint64_t{16} << 20;  // segment file size (`segments` engine only)

@@ -22,6 +22,9 @@ namespace {
 constexpr int64_t kLoopApplyNs = 1'000'000;
 constexpr int64_t kWorkerApplyNs = 20'000'000;
 constexpr uint64_t kRereadBytes = 4 << 20;
+// A log in memory drops its applied entries in portions of this size, because a compaction costs
+// about as much as a small write.
+constexpr CheckpointScheduler::Growth kReleasedAtOnce = {.entries = 256, .bytes = 256 << 10};
 constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 
 // Time limit for a run of entries. Reads no clock before the second entry, because most callers
@@ -141,7 +144,8 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   }
   // If this entry tells the nodes to skip a poison record, request a checkpoint. Without one, every
   // restart would have to scan ahead in the log to find this entry.
-  if (entry.index == tracker_.poison_skip_index()) (void)parts_.checkpoints->Request();
+  if (entry.index == tracker_.poison_skip_index() && options_.log_on_disk)
+    (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
   ++since_checkpoint_.entries;
@@ -277,12 +281,28 @@ bool ApplyScheduler::CheckpointDue() const {
          parts_.checkpoints->Due(since_checkpoint_, applied);
 }
 
-bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
-  if (!CheckpointDue()) return true;
+SnapshotMeta ApplyScheduler::AppliedPosition() const {
   SnapshotMeta meta{.index = parts_.applied->index(), .term = parts_.applied->term()};
   parts_.driver->Inspect(
       [&meta](const Core&, const Membership& membership) { meta.membership = membership; });
-  if (!parts_.checkpoints->Begin(meta, may_block)) return false;
+  return meta;
+}
+
+// In the cache mode the state serves as its own checkpoint, because one can be written on request.
+void ApplyScheduler::ReleaseLog() {
+  if (options_.log_on_disk || mid_entry_ || !tracker_.MayCheckpoint(parts_.applied->index()))
+    return;
+  parts_.release_log(AppliedPosition());
+  since_checkpoint_ = {};
+}
+
+bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
+  if (since_checkpoint_.bytes >= kReleasedAtOnce.bytes ||
+      since_checkpoint_.entries >= kReleasedAtOnce.entries) {
+    ReleaseLog();
+  }
+  if (!CheckpointDue()) return true;
+  if (!parts_.checkpoints->Begin(AppliedPosition(), may_block)) return false;
   if (!parts_.checkpoints->keeps_log()) since_checkpoint_ = {};
   return true;
 }
@@ -295,6 +315,7 @@ void ApplyScheduler::BeginDueCheckpoint() {
 void ApplyScheduler::LookForDueWork() {
   parts_.checkpoints->Tick();
   if (!mu_.TryLock()) return;  // The holder of mu_ checks for due work between entries.
+  ReleaseLog();
   const bool due = CheckpointDue() || MarkDue() || MustReread();
   mu_.Unlock();
   if (due || apply_wanted_.load()) parts_.schedule_worker();

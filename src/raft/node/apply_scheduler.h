@@ -42,6 +42,8 @@ class ApplyScheduler {
     Proposer* proposer = nullptr;
     RaftDriver* driver = nullptr;
     std::function<void()> schedule_worker;  // Asks a worker to call ApplyCommitted soon.
+    // Lets a log that is not on disk drop the entries up to the applied position. Does not block.
+    std::function<void(const SnapshotMeta&)> release_log;
   };
 
   ApplyScheduler(const NodeOptions& options, Parts parts)
@@ -67,7 +69,7 @@ class ApplyScheduler {
   // Begins a checkpoint on this thread if one is due, and applies nothing. May block.
   void BeginDueCheckpoint() KIWI_EXCLUDES(mu_);
   // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark
-  // must be written.
+  // must be written, or when a log in memory can shrink.
   void LookForDueWork() KIWI_EXCLUDES(mu_);
 
   const metrics::HistogramCell<metrics::CoarseBuckets>& apply_times() const { return apply_times_; }
@@ -83,6 +85,8 @@ class ApplyScheduler {
   // Returns true if the next entry lies beyond the limit of StopAfter.
   bool Stopped() const KIWI_REQUIRES(mu_);
   bool CheckpointDue() const KIWI_REQUIRES(mu_);
+  SnapshotMeta AppliedPosition() const KIWI_REQUIRES(mu_);
+  void ReleaseLog() KIWI_REQUIRES(mu_);
   void Track(const Entry& entry) KIWI_REQUIRES(mu_);
   bool MarkDue() const KIWI_REQUIRES(mu_);
   Status StoreMark() KIWI_REQUIRES(mu_);

@@ -59,6 +59,8 @@ constexpr int64_t kBackoffFactor = 10;
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
 constexpr int64_t kCheckpointLogIntervalMs = 60'000;
+// Those who have asked for a scratch checkpoint have this long to open it.
+constexpr int64_t kScratchKeptNs = 3000 * kNsPerMs;
 
 // Returns by how many sixteenths a node raises its thresholds, so that members checkpoint at
 // different times.
@@ -76,6 +78,7 @@ Status CheckpointScheduler::Start(Callbacks callbacks) {
   {
     MutexLock lock(mu_);
     ended_ns_ = clock_->MonotonicNs();
+    if (!options_.log_on_disk) drop_ns_ = 0;
   }
   return StartThread("kiwi-checkpoint", &thread_, [this] { Thread(); });
 }
@@ -142,12 +145,13 @@ void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
   UpdateThresholds();
   // If the new limit is lower, the log may now be nearly full of entries that were retained for a
   // lagging peer. Only a checkpoint removes them.
-  if (log_crowded()) requested_ = true;
+  if (options_.log_on_disk && log_crowded()) requested_ = true;
 }
 
 // Computes the log growth that makes a checkpoint due, and the log's size limit. A checkpoint
 // writes the whole state, so the threshold grows with the state.
 void CheckpointScheduler::UpdateThresholds() {
+  if (!options_.log_on_disk) return log_bytes_max_.store(policy_.log_max_bytes);
   uint64_t due =
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
@@ -185,6 +189,7 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
 std::optional<CheckpointScheduler::Reason> CheckpointScheduler::FindReason(const Growth& growth,
                                                                            LogIndex applied) {
   if (closed_) return replay_too_long_ ? std::optional(Reason::kShutdown) : std::nullopt;
+  if (!options_.log_on_disk) return requested_ ? std::optional(Reason::kRequest) : std::nullopt;
   const bool grown = LogHasGrown(growth);
   if (requested_) return Reason::kRequest;
   if (retry_ns_ != 0) return std::nullopt;  // After a failure, only Tick triggers the next attempt.
@@ -240,6 +245,10 @@ void CheckpointScheduler::OnSnapshotInstalled() {
   MutexLock lock(mu_);
   durable_ns_ = applied_ns_.load(std::memory_order_relaxed);
   replay_too_long_ = false;
+  if (options_.log_on_disk) return;
+  scratch_index_.reset();
+  drop_ns_ = 0;
+  changed_.NotifyAll();
 }
 
 uint64_t CheckpointScheduler::Request() {
@@ -248,9 +257,22 @@ uint64_t CheckpointScheduler::Request() {
   return begun_ + 1;
 }
 
+Status CheckpointScheduler::Provide(LogIndex index) {
+  MutexLock lock(mu_);
+  if (scratch_index_ && *scratch_index_ >= index) {
+    drop_ns_ = SystemClock().MonotonicNs() + kScratchKeptNs;
+    return {};
+  }
+  if (begun_ == done_) {
+    if (retry_ns_ != 0 && clock_->MonotonicNs() < retry_ns_) return status_;
+    requested_ = true;
+  }
+  return {StatusCode::kBusy, "the checkpoint is being written"};
+}
+
 void CheckpointScheduler::Tick() {
   MutexLock lock(mu_);
-  if (closed_ || begun_ != done_) return;
+  if (closed_ || begun_ != done_ || !options_.log_on_disk) return;
   const int64_t now_ns = clock_->MonotonicNs();
   replay_too_long_ = LimitFor(machine_->StateBytes()).Due(replay_ns(), now_ns - ended_ns_);
   if (retry_ns_ == 0 || now_ns < retry_ns_) return;
@@ -277,26 +299,43 @@ CheckpointScheduler::Stats CheckpointScheduler::stats() const {
           .replay_ns = replay_ns()};
 }
 
+std::optional<SnapshotMeta> CheckpointScheduler::AwaitFrozen() {
+  while (!frozen_ && !stopping_) {
+    if (!drop_ns_) {
+      changed_.Wait(mu_);
+    } else if (SystemClock().MonotonicNs() < *drop_ns_) {
+      changed_.WaitFor(mu_, kAwaitTimeout);
+    } else {
+      scratch_index_.reset();
+      drop_ns_.reset();
+      mu_.Unlock();
+      machine_->DropCheckpoint();
+      mu_.Lock();
+    }
+  }
+  return std::exchange(frozen_, std::nullopt);
+}
+
 void CheckpointScheduler::Thread() {
   for (;;) {
     SnapshotMeta meta;
     {
       MutexLock lock(mu_);
-      while (!frozen_ && !stopping_) changed_.Wait(mu_);
-      if (!frozen_) return;
-      meta = *std::exchange(frozen_, std::nullopt);
+      std::optional<SnapshotMeta> frozen = AwaitFrozen();
+      if (!frozen) return;
+      meta = *std::move(frozen);
     }
     callbacks_.sync_log(meta.index);
     const int64_t start_ns = clock_->MonotonicNs();
-    Status status = RunPaced(meta.index);
+    // A scratch checkpoint never pauses, because the log grows in memory while a member waits.
+    Status status = options_.log_on_disk ? RunPaced(meta.index) : machine_->RunCheckpoint({});
     if (status.ok()) status = callbacks_.written(meta, keeps_log());
     if (IsFailure(status) && !stopping_) {
-      KIWI_LOG(kError,
-               "cannot write a checkpoint, the Raft log keeps growing until one succeeds index={} "
-               "error=\"{}\"",
+      KIWI_LOG(kError, "cannot write a checkpoint, {} until one succeeds index={} error=\"{}\"",
+               options_.log_on_disk ? "the Raft log keeps growing" : "no member can join",
                meta.index, status.ToString());
     }
-    failed_.store(IsFailure(status));
+    failed_.store(options_.log_on_disk && IsFailure(status));
     const int64_t duration_ns = clock_->MonotonicNs() - start_ns;
     if (status.ok()) LogWritten(meta.index, duration_ns);
     Done(meta.index, status, duration_ns);
@@ -383,6 +422,10 @@ void CheckpointScheduler::Done(LogIndex index, const Status& status, int64_t dur
     durable_ns_ = std::max(durable_ns_, run_.applied_ns);
     unix_ms_ = clock_->WallMs();
     ++succeeded_;
+  }
+  if (status.ok() && !options_.log_on_disk) {
+    scratch_index_ = index;
+    drop_ns_ = SystemClock().MonotonicNs() + kScratchKeptNs;
   }
   ++done_;
   changed_.NotifyAll();

@@ -5,6 +5,9 @@
 // The applier calls Due and Begin between two entries. Begin freezes the state, and the background
 // thread writes it while further entries are applied. Any thread may call the other methods. `mu_`
 // is never held during I/O.
+//
+// Without NodeOptions::log_on_disk, nothing is replayed and the log shrinks without checkpoints.
+// Only a request then makes one due, and it is dropped once its readers have had time to open it.
 #pragma once
 
 #include <algorithm>
@@ -138,6 +141,10 @@ class CheckpointScheduler {
   // Makes a checkpoint due. Returns the sequence number, for Await, of the first checkpoint that
   // begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
+  // For a node without NodeOptions::log_on_disk. Returns ok if a checkpoint that covers `index` can
+  // be opened during the next few seconds. Otherwise makes one due and returns kBusy, or returns
+  // the error of an attempt that has just failed.
+  Status Provide(LogIndex index) KIWI_EXCLUDES(mu_);
   // Makes a checkpoint due if the replay has become too long, or if the last one failed and its
   // backoff has passed. Call this a few times a second, because both can happen without a new
   // entry.
@@ -181,6 +188,9 @@ class CheckpointScheduler {
 
   static std::string_view NameOf(Reason reason);
   void Thread();
+  // Waits until Begin has frozen a checkpoint, and drops an unused one meanwhile. Returns nullopt
+  // after Stop.
+  std::optional<SnapshotMeta> AwaitFrozen() KIWI_REQUIRES(mu_);
   Status RunPaced(LogIndex index) KIWI_EXCLUDES(mu_);
   int64_t PauseNs(const CheckpointPacer& pacer, uint64_t state_bytes) KIWI_EXCLUDES(mu_);
   void LogWritten(LogIndex index, int64_t duration_ns) const KIWI_EXCLUDES(mu_);
@@ -233,6 +243,10 @@ class CheckpointScheduler {
   LogIndex index_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t unix_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Earliest time for a retry, or 0.
+  // Without log_on_disk: the index of the checkpoint that can be opened, and the real time at which
+  // it is dropped. The first drop removes the checkpoint from which the state was loaded, if any.
+  std::optional<LogIndex> scratch_index_ KIWI_GUARDED_BY(mu_);
+  std::optional<int64_t> drop_ns_ KIWI_GUARDED_BY(mu_);
 
   std::thread thread_;
 };

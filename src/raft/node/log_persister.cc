@@ -24,6 +24,8 @@ constexpr int64_t kRepairWaitNs = 3'000'000'000;
 // A compaction that takes this long logs a warning, because it blocks writes.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr int64_t kHoldLogIntervalMs = 10'000;
+// The approximate memory that an entry takes besides its payload.
+constexpr uint64_t kMemoryPerEntryBytes = 128;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
 // Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still
@@ -92,6 +94,8 @@ void LogPersister::Run() {
       turn_begin = Ticks::Now();
       parts_.applier->LookForDueWork();
       ReviewExcess();
+      // Without peers and archiver, nobody reads an entry again after it has been applied.
+      if (peers_ == nullptr && archived() == 0) parts_.log->ReleaseCache(parts_.applied->index());
       if (const Status status = check_storage_(); !status.ok()) driver.SetStorageStatus(status);
     }
     const int64_t now_ns = parts_.clock->MonotonicNs();
@@ -121,7 +125,7 @@ void LogPersister::Drive(Owner owner) {
   const int64_t turn_end_ns = on_log_thread ? parts_.clock->MonotonicNs() + kTurnNs : 0;
 
   for (;;) {
-    if (!by_proposer) Compact();
+    if (!by_proposer || !options_.log_on_disk) Compact();
     if (parts_.driver->storage_failed()) return writer.Release();
     if (repair_waits_.load(std::memory_order_relaxed)) return writer.Release();
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
@@ -173,7 +177,7 @@ void LogPersister::OnPersisted(LogWork work) {
   appended_bytes_.store(appended_bytes() + work.entry_bytes(), std::memory_order_relaxed);
   parts_.driver->OnPersisted(std::move(work));
   NoteLogSize();
-  if (parts_.checkpoints->log_full() && !parts_.checkpoints->failed())
+  if (options_.log_on_disk && parts_.checkpoints->log_full() && !parts_.checkpoints->failed())
     parts_.applier->RequestCheckpoint(MayBlock::kNo);
 }
 
@@ -221,6 +225,17 @@ Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_lo
   return {};
 }
 
+void LogPersister::Release(const SnapshotMeta& applied) {
+  {
+    MutexLock lock(mu_);
+    keeps_log_ = false;
+    compact_to_ = applied;
+    compaction_due_ = true;
+  }
+  // The next write usually compacts the log, but a crowded log may hold that write back.
+  if (parts_.checkpoints->log_crowded()) parts_.writer->Wake();
+}
+
 LogIndex LogPersister::ArchiverHold() const {
   const LogIndex index = archived();
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
@@ -252,6 +267,28 @@ std::vector<LogPersister::Hold> LogPersister::FindHolds() const {
   });
   std::ranges::sort(holds, {}, &Hold::index);
   return holds;
+}
+
+LogIndex LogPersister::IndexBeforeTail() const {
+  if (options_.log_on_disk || peers_ == nullptr) return kNoLimit;
+  LogIndex replicated = 0;
+  parts_.driver->Inspect([&replicated](const Core& core, const Membership&) {
+    if (!core.progress().empty())
+      replicated = std::ranges::min_element(core.progress(), {}, &Progress::match)->match;
+  });
+  const Storage& log = *parts_.log;
+  const LogIndex first = log.FirstIndex();
+  const LogIndex end = log.LastIndex() + 1;
+  const uint64_t payload = log.SizeBytes();
+  const uint64_t memory = payload + (end - first) * kMemoryPerEntryBytes;
+  // The tail must leave room for new entries.
+  const uint64_t tail = std::min(options_.log_tail_bytes, parts_.checkpoints->log_bytes_max() / 4);
+  if (memory <= tail) return replicated;
+  const auto surplus =
+      static_cast<uint64_t>(static_cast<double>(payload) * static_cast<double>(memory - tail) /
+                            static_cast<double>(memory));
+  const Result<std::vector<Entry>> oldest = log.Entries(first, end, surplus);
+  return oldest.ok() ? std::max(replicated, oldest->back().index) : replicated;
 }
 
 Status LogPersister::RemoveUnheld(LogIndex checkpoint) {
@@ -309,6 +346,9 @@ void LogPersister::Compact() {
   const uint64_t begin = Ticks::Now();
   Storage& log = *parts_.log;
   Status status = log.CreateSnapshot(meta);
+  // A majority may have committed an entry that this node has applied but not yet appended. The
+  // next Release makes up for this one.
+  if (status.code() == StatusCode::kInvalidArgument && !options_.log_on_disk) return;
   LogIndex to = meta.index;
   if (status.code() == StatusCode::kSnapshotOutOfDate) {
     // The log has already recorded this checkpoint. Compact anyway, because entries that were kept
@@ -317,7 +357,7 @@ void LogPersister::Compact() {
     status = last.status();
     if (last.ok()) to = last->index;
   }
-  if (status.ok() && !keeps_log) status = RemoveUnheld(to);
+  if (status.ok() && !keeps_log) status = RemoveUnheld(std::min(to, IndexBeforeTail()));
   if (const int64_t ns = NsSince(begin); ns >= kLongCompactionNs)
     KIWI_LOG(kWarn, "writes waited for a slow compaction of the Raft log ms={}", ns / 1'000'000);
   if (!status.ok())

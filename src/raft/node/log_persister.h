@@ -10,6 +10,10 @@
 // ends once it leaves the log at more than half of its size limit. A member's hold may exceed that
 // by another whole limit while the disk has room, so that it outlasts the transfer and the check of
 // a snapshot. This excess does not count towards the limit, so a slow member never delays writes.
+//
+// A log in memory is compacted as the applier advances, under the same holds but without an excess.
+// It also keeps a tail of NodeOptions::log_tail_bytes, unless all members are known to have it.
+// Only a leader knows that, and a follower needs the tail in case it becomes the leader.
 #pragma once
 
 #include <algorithm>
@@ -92,6 +96,7 @@ class LogPersister {
     Proposer* proposer = nullptr;
     RaftDriver* driver = nullptr;
     ApplyScheduler* applier = nullptr;
+    const AppliedState* applied = nullptr;
   };
 
   LogPersister(const NodeOptions& options, Parts parts)
@@ -125,8 +130,10 @@ class LogPersister {
   // Call once a checkpoint is durable. Records it in the log, and compacts the log up to it unless
   // `keeps_log` is set. If this returns an error, the checkpoint counts as failed.
   Status OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) KIWI_EXCLUDES(mu_);
-  // Does the pending work of OnCheckpointWritten. The caller must own the log, as the caller of
-  // Stop does unless the log has failed.
+  // Lets the next owner of a log in memory drop the entries up to `applied`. Does not block.
+  void Release(const SnapshotMeta& applied) KIWI_EXCLUDES(mu_);
+  // Does the pending work of OnCheckpointWritten and Release. The caller must own the log, as the
+  // caller of Stop does unless the log has failed.
   void Compact() KIWI_EXCLUDES(mu_);
 
   // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half
@@ -166,6 +173,8 @@ class LogPersister {
   void NoteLogSize();
   // Returns the holds that the log can still serve, by ascending index.
   std::vector<Hold> FindHolds() const;
+  // Returns the last index before the tail that a log in memory keeps, or kNoLimit for no tail.
+  LogIndex IndexBeforeTail() const;
   // Removes the entries up to `checkpoint` that are not held. The caller must own the log.
   Status RemoveUnheld(LogIndex checkpoint);
   // Makes a compaction due if the log has an excess that no member needs, or that the disk cannot

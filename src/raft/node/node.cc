@@ -43,7 +43,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                           .checkpoints = &checkpoints_,
                           .proposer = &proposer_,
                           .driver = &driver_,
-                          .schedule_worker = [this] { schedule_apply_(false); }}),
+                          .schedule_worker = [this] { schedule_apply_(false); },
+                          .release_log = std::bind_front(&LogPersister::Release, &persister_)}),
       persister_(options_, {.log = log,
                             .resume_log = std::move(resume_log),
                             .flush_log = std::move(flush_log),
@@ -52,7 +53,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                             .checkpoints = &checkpoints_,
                             .proposer = &proposer_,
                             .driver = &driver_,
-                            .applier = &applier_}),
+                            .applier = &applier_,
+                            .applied = &applied_}),
       replicas_(options_, &driver_, &reads_, &writer_),
       handover_(options_, &driver_, &proposer_, clock) {}
 
@@ -116,7 +118,7 @@ Result<bool> Node::ServeAlone(int64_t patience_ms) {
 void Node::RunTicks() {
   while (!driver_.stopping()) {
     std::this_thread::sleep_for(std::chrono::milliseconds(options_.core.tick_ms));
-    if (driver_.Tick()) applier_.RequestCheckpoint(MayBlock::kNo);
+    if (driver_.Tick() && options_.log_on_disk) applier_.RequestCheckpoint(MayBlock::kNo);
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
     handover_.Tick(short_of_space());
@@ -168,6 +170,13 @@ std::string Node::storage_error() const {
   return checkpoints_.disk_full()
              ? "the disk is almost out of space; enlarge it, remove other files, or delete keys"
              : "the Raft log is near raft.log-max-bytes, and checkpoints, which shorten it, fail";
+}
+
+Status Node::ProvideCheckpoint(LogIndex index) {
+  if (options_.log_on_disk) return {};
+  Status status = checkpoints_.Provide(index);
+  if (status.code() == StatusCode::kBusy) schedule_apply_(false);
+  return status;
 }
 
 bool Node::FreshWithin(int64_t staleness_ns) {
@@ -223,7 +232,8 @@ NodeStatus Node::GetStatus() const {
   status.repairing = status.log_maybe_truncated || damage_.unhealed.load();
   status.damage_found = damage_.found.load();
   status.scrubs = damage_.scrubs.load();
-  if (const Result<SnapshotMeta> snapshot = log_->GetSnapshot(); snapshot.ok())
+  if (const Result<SnapshotMeta> snapshot = log_->GetSnapshot();
+      snapshot.ok() && options_.log_on_disk)
     status.checkpoint_index = snapshot->index;
   status.log_bytes = log_->SizeBytes();
   status.entries_proposed = proposer_.entries_proposed();

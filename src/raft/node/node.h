@@ -132,6 +132,16 @@ class Node {
   // Returns the reason for storage_failed or short_of_space, or an empty string.
   std::string storage_error() const;
 
+  // --- Replication ---
+  // Implements SnapshotHost::ProvideCheckpoint.
+  Status ProvideCheckpoint(LogIndex index);
+  // Returns true while a log in memory is full of entries that wait for the applier. The node must
+  // then take no more entries from its leader, which sends them again later.
+  bool backlogged() const {
+    return !options_.log_on_disk && checkpoints_.log_full() &&
+           applied_index() < reads_.commit_index();
+  }
+
   // --- Reads ---
   // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }

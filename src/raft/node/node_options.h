@@ -38,7 +38,14 @@ struct CheckpointPolicy {
 struct NodeOptions {
   CoreOptions core;
   FsyncMode fsync = FsyncMode::kAlways;
-  bool log_on_disk = true;           // If false, no entry ever counts as synced.
+  // False in the cache mode. No entry then counts as synced, the log drops entries once they are
+  // applied and replicated, and a checkpoint is written only on request, and dropped after its use.
+  bool log_on_disk = true;
+  // If false, an entry has only its envelope, and the state machine applies the proposals instead.
+  // Requires that nobody can ever read the log: no restart, no peer and no archiver.
+  bool log_records = true;
+  // Without log_on_disk: the memory for applied entries that an absent member may still need.
+  uint64_t log_tail_bytes = 4 << 20;
   size_t max_entry_bytes = 1 << 20;  // limit on the records batched into one entry
   CheckpointPolicy checkpoints;
   int64_t storage_retry_ms = 200;      // retry interval of a failed log

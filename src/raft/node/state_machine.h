@@ -143,6 +143,9 @@ class StateMachine {
   virtual bool Receiving() const { return false; }
   // Makes RunCheckpoint return kAborted soon, for a shutdown. Thread-safe.
   virtual void CancelCheckpoint() {}
+  // Removes the last checkpoint of a node without NodeOptions::log_on_disk. Open readers keep
+  // working. Runs on the checkpoint thread, between checkpoints.
+  virtual void DropCheckpoint() {}
 
   // --- Poison records ---
   // These methods are optional, and serialised with Apply. Without them, a poison record stops the

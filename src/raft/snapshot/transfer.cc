@@ -124,6 +124,7 @@ namespace {
 // Polling interval while the transport's send queue is full, because the transport does not signal
 // free space.
 constexpr int64_t kLanePollMs = 2;
+constexpr int64_t kCheckpointPollMs = 10;
 // A transfer sends at least this many bytes for each byte by which the log grows, if the link
 // allows. The receiver then lacks a log of at most half the snapshot's size.
 constexpr uint64_t kSnapshotBytesPerLogByte = 2;
@@ -176,6 +177,7 @@ Status SnapshotSender::Open(Outgoing* out) {
   // since.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
+  KIWI_RETURN_IF_ERROR(host_->ProvideCheckpoint(out->message.snapshot.index));
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
   out->appended_at_open = host_->AppendedBytes();
   out->started_unix_ms = out->progressed_unix_ms = clock_->WallMs();
@@ -184,8 +186,13 @@ Status SnapshotSender::Open(Outgoing* out) {
 }
 
 void SnapshotSender::SendBegin(NodeId peer, Outgoing* out) {
-  if (const Status s = Open(out); !s.ok()) {
-    Failed(peer, out, s.WithContext("opening the checkpoint"), Keep::kNothing);
+  const Status opened = Open(out);
+  if (opened.code() == StatusCode::kBusy) {
+    out->due_ms = NowMs() + kCheckpointPollMs;
+    return;
+  }
+  if (!opened.ok()) {
+    Failed(peer, out, opened.WithContext("opening the checkpoint"), Keep::kNothing);
     return;
   }
   out->stream = {out->reader->id(), ++attempts_};

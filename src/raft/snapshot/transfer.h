@@ -12,8 +12,9 @@
 //
 // The sender sends the last durable checkpoint, which may differ from the snapshot named in the
 // core's message, and so replaces the message's metadata with SnapshotReader::meta(). That
-// checkpoint suffices, because the log is compacted only up to durable checkpoints. During a
-// transfer the node keeps the entries above LowestServedIndex(), as far as its disk allows. If it
+// checkpoint suffices, because the log is compacted only up to durable checkpoints. In the cache
+// mode, the sender first waits for the host to write one (SnapshotHost::ProvideCheckpoint). During
+// a transfer the node keeps the entries above LowestServedIndex(), as far as its disk allows. If it
 // must drop them, the peer needs a second snapshot. So a transfer exceeds the rate limit if the log
 // would otherwise outgrow it (docs/decisions/055-checkpoint-pacing.md).
 //
@@ -76,6 +77,10 @@ class SnapshotHost {
   // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot
   // are compacted.
   virtual LogIndex FirstIndex() = 0;
+  // Returns ok once StateMachine::OpenSnapshot would open a checkpoint that covers `index`, the
+  // index of the core's snapshot. A host that writes checkpoints only on request begins one, and
+  // returns kBusy until it is written. Any other error fails the attempt.
+  virtual Status ProvideCheckpoint(LogIndex /*index*/) { return {}; }
   // Returns the total size of the entries that this process has appended to the log.
   virtual uint64_t AppendedBytes() = 0;
   // Passes a received snapshot to the host. SnapshotStage::Finish has succeeded, and

@@ -1,15 +1,21 @@
 #include "storage/fs/files.h"
 
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
+#include <cstdlib>
 #include <cstring>
 #include <filesystem>
+#include <functional>
 #include <map>
+#include <span>
 #include <utility>
 
 #include "base/mutex.h"
@@ -76,6 +82,20 @@ class SystemWriter final : public FileWriter {
   Status failure_;    // first failed sync
 };
 
+// Fills `out`, unless the file ends first. Returns the number of bytes read.
+Result<size_t> ReadAtOffset(int fd, uint64_t offset, std::span<char> out, const std::string& path) {
+  size_t done = 0;
+  while (done < out.size()) {
+    const ssize_t n =
+        pread(fd, out.data() + done, out.size() - done, static_cast<off_t>(offset + done));
+    if (n < 0 && errno == EINTR) continue;
+    if (n < 0) return ReadError(path);
+    if (n == 0) break;
+    done += static_cast<size_t>(n);
+  }
+  return done;
+}
+
 class SystemReader final : public FileReader {
  public:
   explicit SystemReader(std::string path)
@@ -90,16 +110,7 @@ class SystemReader final : public FileReader {
 
   uint64_t size() const override { return size_; }
   Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
-    size_t done = 0;
-    while (done < size) {
-      const ssize_t n =
-          pread(fd_.get(), out + done, size - done, static_cast<off_t>(offset + done));
-      if (n < 0 && errno == EINTR) continue;
-      if (n < 0) return ReadError(path_);
-      if (n == 0) break;
-      done += static_cast<size_t>(n);
-    }
-    return done;
+    return ReadAtOffset(fd_.get(), offset, {out, size}, path_);
   }
 
  private:
@@ -199,57 +210,120 @@ class FaultFiles final : public Files {
   const uint64_t session_;
 };
 
-// --- in memory ---
+// --- files without a name on a disk ---
 
-class MemoryFile final : public FileWriter, public FileReader {
+class UnnamedFile : public FileWriter, public FileReader {
  public:
-  explicit MemoryFile(std::shared_ptr<std::string> bytes) : bytes_(std::move(bytes)) {}
+  Status Sync() final { return {}; }
+};
 
+class MemoryFile final : public UnnamedFile {
+ public:
   Status Append(std::string_view bytes) override {
-    bytes_->append(bytes);
+    bytes_.append(bytes);
     return {};
   }
-  Status Sync() override { return {}; }
-  uint64_t size() const override { return bytes_->size(); }
+  uint64_t size() const override { return bytes_.size(); }
   Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
-    const std::string_view all = *bytes_;
-    return offset >= all.size() ? size_t{0} : all.copy(out, size, offset);
+    return offset >= bytes_.size() ? size_t{0} : bytes_.copy(out, size, offset);
   }
 
  private:
-  const std::shared_ptr<std::string> bytes_;
+  std::string bytes_;
 };
 
-class MemoryFiles final : public Files {
+class ScratchFile final : public UnnamedFile {
  public:
+  // Call once, before any other method.
+  Status Create(const std::string& preferred) {
+    const char* const from_environment = std::getenv("TMPDIR");
+    for (const char* const directory : {preferred.c_str(), from_environment, "/var/tmp", "/tmp"}) {
+      if (directory == nullptr) continue;
+      fd_.Reset(open(directory, O_TMPFILE | O_EXCL | O_RDWR | O_CLOEXEC, 0600));
+      if (fd_.get() < 0) continue;
+      description_ = std::string("a scratch file in ") + directory;
+      return {};
+    }
+    description_ = "a scratch file in memory";
+    fd_.Reset(memfd_create("kiwi-scratch", MFD_CLOEXEC));
+    return fd_.get() >= 0 ? Status() : FileError("create", description_);
+  }
+  bool TakesMemory() const {
+    struct statfs system{};
+    return fstatfs(fd_.get(), &system) == 0 && system.f_type == TMPFS_MAGIC;
+  }
+
+  Status Append(std::string_view bytes) override {
+    KIWI_RETURN_IF_ERROR(WriteAll(fd_.get(), bytes, description_));
+    size_ += bytes.size();
+    return {};
+  }
+  uint64_t size() const override { return size_; }
+  Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
+    return ReadAtOffset(fd_.get(), offset, {out, size}, description_);
+  }
+
+ private:
+  Descriptor fd_;
+  std::string description_;  // for error messages
+  uint64_t size_ = 0;
+};
+
+// Keeps a file alive for one writer or reader.
+class UnnamedFileHandle final : public UnnamedFile {
+ public:
+  explicit UnnamedFileHandle(std::shared_ptr<UnnamedFile> file) : file_(std::move(file)) {}
+
+  Status Append(std::string_view bytes) override { return file_->Append(bytes); }
+  uint64_t size() const override { return file_->size(); }
+  Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
+    return file_->Read(offset, size, out);
+  }
+
+ private:
+  const std::shared_ptr<UnnamedFile> file_;
+};
+
+// Gives names to unnamed files. Freeing a large file takes long, so that happens without the lock.
+class UnnamedFiles final : public Files {
+ public:
+  using Factory = std::function<Result<std::shared_ptr<UnnamedFile>>()>;
+  explicit UnnamedFiles(Factory create) : create_(std::move(create)) {}
+
   Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
-    auto bytes = std::make_shared<std::string>();
+    KIWI_ASSIGN_OR_RETURN(std::shared_ptr<UnnamedFile> file, create_());
+    std::unique_ptr<FileWriter> writer = std::make_unique<UnnamedFileHandle>(file);
     MutexLock lock(mu_);
-    files_[name] = bytes;
-    return std::unique_ptr<FileWriter>(std::make_unique<MemoryFile>(std::move(bytes)));
+    files_[name].swap(file);
+    return writer;
   }
   Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
     MutexLock lock(mu_);
     const auto found = files_.find(name);
     if (found == files_.end()) return Status(StatusCode::kNotFound, name + " does not exist");
-    return std::unique_ptr<FileReader>(std::make_unique<MemoryFile>(found->second));
+    return std::unique_ptr<FileReader>(std::make_unique<UnnamedFileHandle>(found->second));
   }
   Status Replace(const std::string& from, const std::string& to) override {
+    Table::node_type moved;
     MutexLock lock(mu_);
-    auto moved = files_.extract(from);
+    moved = files_.extract(from);
     if (moved.empty()) return {StatusCode::kNotFound, from + " does not exist"};
-    files_[to] = std::move(moved.mapped());
+    files_[to].swap(moved.mapped());
     return {};
   }
   Status Remove(const std::string& name) override {
+    Table::node_type removed;
     MutexLock lock(mu_);
-    files_.erase(name);
+    removed = files_.extract(name);
     return {};
   }
 
  private:
+  using Table = std::map<std::string, std::shared_ptr<UnnamedFile>>;
+
+  const Factory create_;
   mutable Mutex mu_;
-  std::map<std::string, std::shared_ptr<std::string>> files_ KIWI_GUARDED_BY(mu_);
+  Table files_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace
@@ -262,7 +336,24 @@ Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInje
   return std::unique_ptr<Files>(std::make_unique<SystemFiles>(directory));
 }
 
-std::unique_ptr<Files> OpenMemoryFiles() { return std::make_unique<MemoryFiles>(); }
+std::unique_ptr<Files> OpenMemoryFiles() {
+  return std::make_unique<UnnamedFiles>(
+      [] { return std::shared_ptr<UnnamedFile>(std::make_shared<MemoryFile>()); });
+}
+
+std::unique_ptr<Files> OpenScratchFiles(std::string directory) {
+  return std::make_unique<UnnamedFiles>(
+      [preferred = std::move(directory)]() -> Result<std::shared_ptr<UnnamedFile>> {
+        const auto file = std::make_shared<ScratchFile>();
+        KIWI_RETURN_IF_ERROR(file->Create(preferred));
+        return std::shared_ptr<UnnamedFile>(file);
+      });
+}
+
+bool ScratchTakesMemory(const std::string& directory) {
+  ScratchFile file;
+  return !file.Create(directory).ok() || file.TakesMemory();
+}
 
 Result<std::string> FileReader::ReadUpTo(uint64_t offset, size_t size) const {
   std::string bytes(size, '\0');

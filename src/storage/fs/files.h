@@ -1,6 +1,6 @@
 // An interface to the files in one directory. It is meant for files that are written sequentially
 // and then replace an older version. The implementations use the operating system's files, a
-// FaultInjectionFs (for tests), or memory.
+// FaultInjectionFs (for tests), memory, or unnamed scratch files.
 #pragma once
 
 #include <cstdint>
@@ -60,6 +60,12 @@ class Files {
 // result.
 Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs);
 std::unique_ptr<Files> OpenMemoryFiles();
+// Returns files that have no name in any directory, so that they vanish with their last reader or
+// with the process. Each is stored in the first of `directory`, $TMPDIR, /var/tmp and /tmp that can
+// hold it, or else in memory. Creates no directory, and never syncs.
+std::unique_ptr<Files> OpenScratchFiles(std::string directory);
+// Returns true if a file of OpenScratchFiles(directory) would occupy memory, as it does on a tmpfs.
+bool ScratchTakesMemory(const std::string& directory);
 
 // --- the directory of a database ---
 

@@ -85,7 +85,8 @@ void TakeBootstrapRecord(const std::string& dir, int raft_port) {
   const identity::JoinToken record =
       identity::PlanBootstrap(initial_members, 0, 1, [] { return EntropySeed(); }).value();
   ASSERT_TRUE(
-      datadir::WriteIdentity(dir, datadir::IdentityFor(*initial_members[0].view, 1, record)).ok());
+      datadir::WriteProcessIdentity(dir, datadir::IdentityFor(*initial_members[0].view, 1, record))
+          .ok());
 }
 
 // A member of a cluster, created as main does.
