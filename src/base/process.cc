@@ -23,6 +23,10 @@ void ReleaseFreeMemory() {
   mallctl("arena.4096.purge", nullptr, nullptr, nullptr, 0);  // 4096 is MALLCTL_ARENAS_ALL.
 }
 
+void ReleaseThreadCache() {
+  if (mallctl != nullptr) mallctl("thread.tcache.flush", nullptr, nullptr, nullptr, 0);
+}
+
 // --- the process list ---
 
 void OverwriteArguments(std::span<char*> argv, std::span<const std::string> shown) {

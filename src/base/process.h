@@ -12,6 +12,10 @@ namespace kiwi {
 // Returns the allocator's free pages to the system. Thread-safe. Takes time proportional to the
 // memory freed since the last call.
 void ReleaseFreeMemory();
+// Returns the free blocks that the allocator caches for the calling thread, up to about a megabyte.
+// The allocator trims that cache only while the thread allocates, so an idle thread would keep it.
+// Takes microseconds.
+void ReleaseThreadCache();
 
 // --- the process list ---
 //

@@ -4,6 +4,7 @@
 #include <memory>
 
 #include "base/clock.h"
+#include "base/process.h"
 #include "request/dispatcher.h"
 #include "request/engine.h"
 #include "request/thread_state.h"
@@ -34,6 +35,7 @@ void LoopDriver::SetUp(net::Loop& loop) {
   loop.SetContext(state);
   loop.SetEndOfIteration([this, &loop] { return Drain(loop); });
   loop.AddTimer(1000, [this, raw = state.get()] { raw->Tick(clock_->MonotonicNs() / 1'000'000); });
+  loop.AddTimer(1000, ReleaseThreadCache);
   loop.AddTimer(kBreakerMs,
                 [this, raw = state.get()] { raw->watch().Sweep(clock_->MonotonicNs()); });
 }

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/mutex.h"
+#include "base/process.h"
 #include "base/thread.h"
 
 namespace kiwi::scheduler {
@@ -15,6 +16,7 @@ namespace {
 
 // An idle worker checks for work this often, as a safety net for lost wake-ups.
 constexpr int kIdlePollMs = 100;
+constexpr uint64_t kThreadCacheNs = 1'000'000'000;
 
 // Written only by its own thread, and read by any. Aligned to avoid false sharing.
 struct alignas(64) Worker {
@@ -76,9 +78,14 @@ struct WorkerPool::Impl {
 
 void WorkerPool::Impl::Work(Worker* self) {
   current = this;
+  uint64_t released = Ticks::Now();
   while (!ShouldLeave(self)) {
     Task* task = channel->TryPopForWorker();
     if (task == nullptr) {
+      if (const uint64_t now = Ticks::Now(); Ticks::ToNs(released, now) > kThreadCacheNs) {
+        released = now;
+        ReleaseThreadCache();
+      }
       channel->WaitForWork(kIdlePollMs);
       continue;
     }

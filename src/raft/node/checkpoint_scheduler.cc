@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/process.h"
 #include "base/thread.h"
 
 namespace kiwi::raft {
@@ -342,6 +343,7 @@ void CheckpointScheduler::Thread() {
     // If the log is still full, run the applier so that it calls Due again. Nothing else would,
     // because a full log accepts no writes.
     if (status.ok() && log_full() && !closed_) callbacks_.schedule_apply();
+    ReleaseThreadCache();
   }
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/process.h"
 #include "base/thread.h"
 #include "raft/node/entry_trace.h"
 
@@ -94,6 +95,7 @@ void LogPersister::Run() {
       turn_begin = Ticks::Now();
       parts_.applier->LookForDueWork();
       ReviewExcess();
+      ReleaseThreadCache();
       // Without peers and archiver, nobody reads an entry again after it has been applied.
       if (peers_ == nullptr && archived() == 0) parts_.log->ReleaseCache(parts_.applied->index());
       if (const Status status = check_storage_(); !status.ok()) driver.SetStorageStatus(status);
