@@ -28,12 +28,15 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   const memory::AllocatorStats allocator = memory::ReadAllocator();
   const uint64_t used = allocator.allocated;
   const uint64_t resident = memory::ResidentBytes();
+  const uint64_t private_bytes = memory::PrivateBytes();
   const uint64_t dataset = keyspace_.memory_bytes();
   rows.Gauges({"kiwi_memory_bytes",
-               "Memory allocated by the program, resident in RAM, and used by the keyspace."},
+               "Memory allocated by the program, resident in RAM, private (resident without the "
+               "program's code), and used by the keyspace."},
               [&](metrics::Samples& samples) {
                 samples.Add({{"kind", "allocated"}}, used);
                 samples.Add({{"kind", "resident"}}, resident);
+                samples.Add({{"kind", "private"}}, private_bytes);
                 samples.Add({{"kind", "keyspace"}}, dataset);
               });
   rows.Gauges(
@@ -52,6 +55,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   const uint64_t startup = startup_bytes_.load();
   rows.Bytes("used_memory", used);
   rows.Bytes("used_memory_rss", resident);
+  rows.Bytes("used_memory_private", private_bytes);
   rows.Bytes("used_memory_peak", peak);
   rows.Field("used_memory_peak_perc", metrics::Value::Percent(used, peak));
   rows.Field("used_memory_overhead", overhead);

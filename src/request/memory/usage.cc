@@ -107,14 +107,28 @@ void ApplyLimits(const std::string& mount, std::string group, const char* file,
   }
 }
 
-}  // namespace
+struct ResidentMemory {
+  uint64_t bytes = 0;
+  uint64_t file_bytes = 0;  // a part of `bytes`
+};
 
-uint64_t ResidentBytes() {
+ResidentMemory ReadResidentMemory() {
   std::ifstream statm("/proc/self/statm");
   uint64_t size = 0;
   uint64_t resident = 0;
-  statm >> size >> resident;
-  return resident * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+  uint64_t shared = 0;
+  statm >> size >> resident >> shared;
+  const auto page_bytes = static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+  return {.bytes = resident * page_bytes, .file_bytes = shared * page_bytes};
+}
+
+}  // namespace
+
+uint64_t ResidentBytes() { return ReadResidentMemory().bytes; }
+
+uint64_t PrivateBytes() {
+  const ResidentMemory memory = ReadResidentMemory();
+  return memory.bytes - memory.file_bytes;
 }
 
 uint64_t PhysicalBytes() {

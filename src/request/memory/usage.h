@@ -26,6 +26,9 @@ void RestartAllocatorThreads();
 
 // Returns the resident set size of this process.
 uint64_t ResidentBytes();
+// Returns the resident memory without the pages of files, such as the program's code, which the
+// kernel can drop and shares between processes.
+uint64_t PrivateBytes();
 // Returns the size of the machine's RAM.
 uint64_t PhysicalBytes();
 // Returns how much RAM the machine can give to processes without swapping, or nullopt if that is
