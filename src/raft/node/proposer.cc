@@ -192,9 +192,11 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     }
   }
   auto payload = std::make_shared<std::string>();
-  Copy(round, draft.bytes, [&] {
-    payload->reserve(kEnvelopeBytesMax + draft.bytes);
+  const size_t record_bytes = options_.log_records ? draft.bytes : 0;
+  Copy(round, record_bytes, [&] {
+    payload->reserve(kEnvelopeBytesMax + record_bytes);
     AppendEnvelope(envelope, payload.get());
+    if (!options_.log_records) return;
     for (const Proposal* const proposal : entry.proposals) {
       payload->append(proposal->origin_record());
       proposal->AppendRecords(payload.get());
