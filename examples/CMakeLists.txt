@@ -13,8 +13,7 @@ function(kiwi_storage_example name)
   target_link_libraries(kiwi-server-${name} PRIVATE storage_${name})
   set_target_properties(kiwi-server-${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/src)
 
-  # unit_storage already tests the memory backend.
-  kiwi_unit_test(unit_storage_${name} LIBRARIES storage_${name} ARGS --gtest_filter=-*/memory*
+  kiwi_unit_test(unit_storage_${name} LIBRARIES storage_${name}
                  SOURCES ${PROJECT_SOURCE_DIR}/tests/unit/storage/kv/backend_contract_test.cc ${tests})
 endfunction()
 

@@ -343,7 +343,6 @@ Result<std::unique_ptr<Backend>> OpenLmdb(const BackendOptions& options) {
 // Takes the place of src/storage/kv/backends.cc.
 std::span<const BackendKind> Backends() {
   static constexpr BackendKind kBackends[] = {
-      {.name = "memory", .open = OpenMemory, .on_disk = false},
       {.name = "lmdb", .open = OpenLmdb, .fault_fs = false},
   };
   return kBackends;

@@ -82,7 +82,7 @@ config::Rows DataDirRows(DataDirOptions& o) {
       Text("storage.dir", &o.dir, "./data", kRedis | kBasic,
            "Data directory. It is created if missing, and locked against a second server. With "
            "storage.backend memory it may be missing or read-only."),
-      Enum("storage.backend", &o.log_engine, kFromField, "segments", 0,
+      Enum("storage.backend", &o.log_engine, kFromField, "segments|memory", 0,
            "Engine that stores the Raft log and the checkpoints. segments: Kiwi's own file format, "
            "with the fastest durable writes. With every engine, all data must fit in memory. "
            "Existing data can only be opened with the engine that wrote them. memory: the "

@@ -123,7 +123,7 @@ void ThroughTheRaftLog(benchmark::State& state, const std::string& name) {
 // The applier's read of what was just written.
 void ReadTheTail(benchmark::State& state) {
   const testing::TempDir dir;
-  const auto backend = Open("memory", dir.path());
+  const auto backend = Open("rocksdb", dir.path());
   const auto log = std::move(raft::LogStorage::Open(backend.get())).value();
   std::vector<raft::Entry> entries;
   for (raft::LogIndex i = 1; i <= 1000; ++i) {
@@ -137,7 +137,6 @@ void ReadTheTail(benchmark::State& state) {
 BENCHMARK(DirectRocksDb)->ArgName("sync")->Arg(0)->Arg(1);
 BENCHMARK_CAPTURE(ThroughTheBackend, rocksdb, "rocksdb")->ArgName("sync")->Arg(0)->Arg(1);
 BENCHMARK_CAPTURE(ThroughTheBackend, leveldb, "leveldb")->ArgName("sync")->Arg(0)->Arg(1);
-BENCHMARK_CAPTURE(ThroughTheBackend, memory, "memory")->ArgName("sync")->Arg(0);
 BENCHMARK_CAPTURE(ThroughTheRaftLog, rocksdb, "rocksdb")->ArgName("sync")->Arg(0)->Arg(1);
 BENCHMARK_CAPTURE(ThroughTheRaftLog, leveldb, "leveldb")->ArgName("sync")->Arg(0)->Arg(1);
 BENCHMARK(ReadTheTail);

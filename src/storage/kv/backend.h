@@ -1,6 +1,5 @@
 // The interface of a storage backend: an ordered map of byte strings. The implementations are
-// memory, rocksdb and leveldb (factory.h); docs/guides/add-a-storage-backend.md explains how to add
-// one.
+// rocksdb and leveldb (factory.h); docs/guides/add-a-storage-backend.md explains how to add one.
 //
 // Every implementation must meet this contract (tests/unit/storage/kv/backend_contract_test.cc):
 //
@@ -41,7 +40,7 @@ enum class Profile {
 
 struct BackendOptions {
   std::string name = "rocksdb";  // a name from Backends()
-  std::string path;  // The backend's directory, created if missing. Not used by the memory backend.
+  std::string path;              // The backend's directory, created if missing.
   Profile profile = Profile::kState;
 
   // Maximum memory for unflushed writes. As long as the Raft log stays below a third of this size,

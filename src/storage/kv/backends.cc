@@ -8,7 +8,6 @@ std::span<const BackendKind> Backends() {
   static constexpr BackendKind kBackends[] = {
       {.name = "rocksdb", .open = OpenRocksDb},
       {.name = "leveldb", .open = OpenLevelDb},
-      {.name = "memory", .open = OpenMemory, .on_disk = false},
   };
   return kBackends;
 }

@@ -29,7 +29,6 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options) {
     return Status(StatusCode::kConfig, "unknown storage backend '" + options.name +
                                            "'; known: " + std::string(BackendNames()));
   }
-  if (!kind->on_disk) return kind->open(options);
   if (options.path.empty()) {
     return Status(StatusCode::kConfig, "the " + options.name + " backend needs a path");
   }

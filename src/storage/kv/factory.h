@@ -14,9 +14,8 @@ namespace kiwi::storage {
 // values of storage.backend, --print-config and the contract test.
 struct BackendKind {
   std::string_view name;
-  // Opens the backend. If on_disk is set, OpenBackend has already created options.path.
+  // Opens the backend. OpenBackend has already created options.path.
   Result<std::unique_ptr<Backend>> (*open)(const BackendOptions& options);
-  bool on_disk = true;   // If false, the backend persists nothing and needs no directory.
   bool fault_fs = true;  // false: cannot run on a FaultInjectionFs
 };
 
@@ -35,9 +34,5 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options);
 
 Result<std::unique_ptr<Backend>> OpenRocksDb(const BackendOptions& options);
 Result<std::unique_ptr<Backend>> OpenLevelDb(const BackendOptions& options);
-// Opens an ordered, multi-version map in memory. The versions keep snapshots and iterators
-// consistent. Meant for tests, and for nodes whose data need not outlive the process. Sync() and
-// Flush() do nothing.
-Result<std::unique_ptr<Backend>> OpenMemory(const BackendOptions& options);
 
 }  // namespace kiwi::storage

@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 namespace {
 
-// An in-memory backend that runs a test's hooks while it writes, and while it resumes.
+// A backend that runs a test's hooks while it writes, and while it resumes.
 class ObservedBackend final : public storage::Backend {
  public:
   std::function<void()> meanwhile;
@@ -43,7 +43,9 @@ class ObservedBackend final : public storage::Backend {
   std::string_view Name() const override { return "observed"; }
 
  private:
-  const std::unique_ptr<storage::Backend> inner_ = storage::OpenBackend({.name = "memory"}).value();
+  const testing::TempDir dir_;
+  const std::unique_ptr<storage::Backend> inner_ =
+      storage::OpenBackend({.name = "leveldb", .path = dir_.path()}).value();
 };
 
 TEST(LogCost, TryEntriesDoesNotWaitForMutation) {

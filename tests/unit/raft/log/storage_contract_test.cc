@@ -6,9 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "raft/log/log_storage.h"
 #include "raft/log/open_log.h"
-#include "storage/kv/factory.h"
 #include "testing/memory_storage.h"
 #include "testing/temp_dir.h"
 
@@ -66,7 +64,7 @@ class StorageContract : public ::testing::TestWithParam<Kind> {
   }
 
   Storage& log() { return *log_; }
-  bool durable() const { return !GetParam().engine.empty(); }
+  bool durable() const { return !GetParam().engine.empty() && GetParam().engine != "memory"; }
 
   void Reopen() {
     if (!durable()) return;
@@ -116,15 +114,8 @@ class StorageContract : public ::testing::TestWithParam<Kind> {
 
  private:
   void Open() {
-    if (!durable()) {
+    if (GetParam().engine.empty()) {
       log_ = std::make_unique<MemoryStorage>();
-      return;
-    }
-    if (GetParam().engine == "memory") {
-      if (!backend_) backend_ = std::move(storage::OpenBackend({.name = "memory"})).value();
-      auto opened = LogStorage::Open(backend_.get(), {GetParam().cache_bytes});
-      ASSERT_TRUE(opened.ok()) << opened.status().ToString();
-      log_ = std::move(opened).value();
       return;
     }
     OpenLogOptions options;
@@ -139,7 +130,6 @@ class StorageContract : public ::testing::TestWithParam<Kind> {
   }
 
   testing::TempDir dir_;
-  std::unique_ptr<storage::Backend> backend_;  // of the memory engine, which outlives the log
   std::unique_ptr<Storage> log_;
 };
 
@@ -496,7 +486,6 @@ std::vector<Kind> Kinds() {
           {"OnSegments", "segments", 16 << 20},
           // Caches of two small entries, and of only the last one, so that reads span disk and
           // memory.
-          {"OnMemorySmallCache", "memory", 25},
           {"OnRocksDbSmallCache", "rocksdb", 25},
           {"OnLevelDbNoCache", "leveldb", 0},
           {"OnSegmentsNoCache", "segments", 0},

@@ -29,7 +29,6 @@ class BackendContract : public ::testing::TestWithParam<std::tuple<BackendKind, 
   void SetUp() override { Open(); }
 
   const BackendKind& kind() const { return std::get<0>(GetParam()); }
-  bool on_disk() const { return kind().on_disk; }
   BackendOptions options() const {
     BackendOptions options;
     options.name = kind().name;
@@ -44,7 +43,6 @@ class BackendContract : public ::testing::TestWithParam<std::tuple<BackendKind, 
     backend_ = std::move(opened).value();
   }
   void Reopen() {
-    if (!on_disk()) return;
     backend_.reset();
     Open();
   }
@@ -321,7 +319,6 @@ TEST_P(BackendContract, SupportsManyThreads) {
 }
 
 TEST_P(BackendContract, LocksDirectory) {
-  if (!on_disk()) return;
   ASSERT_TRUE(Put("a", "1").ok());
   const auto second = OpenBackend(options());
   ASSERT_FALSE(second.ok());
@@ -345,7 +342,6 @@ TEST_P(BackendContract, ResumeOfHealthyBackendChangesNothing) {
 
 // The kernel refuses to let files grow, as a full or failing disk does.
 TEST_P(BackendContract, FailedWriteStopsWritesUntilResume) {
-  if (!on_disk()) return;
   ASSERT_TRUE(Put("before", "1", true).ok());
   rlimit old_limit{};
   ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &old_limit), 0);
@@ -374,7 +370,6 @@ TEST_P(BackendContract, FailedWriteStopsWritesUntilResume) {
 }
 
 TEST_P(BackendContract, DamagedValueIsNeverReturned) {
-  if (!on_disk()) return;
   Random random(4711);
   std::string value(1000, '\0');
   for (char& c : value) c = static_cast<char>(random.Next());
@@ -422,7 +417,6 @@ TEST(Factory, UnknownNameListsBackends) {
 
 TEST(Factory, InvalidPathIsAnError) {
   for (const BackendKind& kind : Backends()) {
-    if (!kind.on_disk) continue;
     BackendOptions options;
     options.name = kind.name;
     EXPECT_EQ(OpenBackend(options).status().code(), StatusCode::kConfig);
