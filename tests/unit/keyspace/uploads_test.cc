@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <memory>
 #include <string>
 
 #include "keyspace/checkpoint.h"
@@ -145,6 +146,28 @@ TEST(Uploads, AbandonedOnesAreFoundAndDropped) {
     EXPECT_FALSE(store.keyspace.uploads().Drop("id"));
   }
   EXPECT_EQ(store.keyspace.memory_bytes(), before);
+}
+
+TEST(Uploads, StringKeepsLentInputThatItNearlyFills) {
+  Keyspace keyspace({.hash_seed = 7});
+  const StripeLock lock(keyspace, StripeSet::All(), LockMode::kExclusive);
+  Db db(keyspace, 0, {.log_index = 1});
+  const auto input = std::make_shared<const std::string>(100'300, 'x');
+  const std::string_view value = std::string_view(*input).substr(40, 100'000);
+  {
+    Uploads::Loan loan(keyspace);
+    loan.LendInput({input, *input});
+    StringSet(db, "fills", value, kNoExpiry);
+    StringSet(db, "half", value.substr(50'000), kNoExpiry);
+  }
+  StringScratch scratch;
+  EXPECT_EQ(StringBytes(*db.Find("fills"), scratch).data(), value.data());
+  EXPECT_EQ(input.use_count(), 2);
+
+  StringSetRange(db, "fills", 0, "y");
+  EXPECT_EQ(StringBytes(*db.Find("fills"), scratch).substr(0, 2), "yx");
+  EXPECT_EQ(value.front(), 'x');
+  EXPECT_EQ(input.use_count(), 1);
 }
 
 }  // namespace

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <memory>
 #include <random>
 #include <string>
 #include <vector>
@@ -146,6 +147,9 @@ TEST(OutputQueue, SendsInOrderWithPartialWrites) {
         expected += bytes;
         if (random() % 2 == 0) {
           queue.Append(std::string_view(bytes), arena);
+        } else if (random() % 2 == 0) {
+          const auto owner = std::make_shared<const std::string>(bytes);
+          queue.AppendShared(owner, *owner, arena);
         } else {
           queue.Append(std::string(bytes), arena);
         }

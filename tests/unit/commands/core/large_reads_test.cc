@@ -146,6 +146,25 @@ TEST(RestTest, DeferredPartsKeepTheirPositions) {
   EXPECT_FALSE(deferred.pending());
 }
 
+TEST(RestTest, SharedPartsBecomeSplicesWithoutAWorker) {
+  std::string buffer;
+  DeferredReply deferred(MayBlock::kNo);
+  resp::ReplyWriter reply(&buffer, 2);
+  deferred.AddShared(reply, {.bytes = "kept"});
+  const size_t begin = buffer.size();
+  deferred.AddShared(reply, {.bytes = "taken back"});
+  deferred.TakeBack(1);
+  buffer.resize(begin);
+  EXPECT_FALSE(deferred.pending());
+  EXPECT_EQ(deferred.bytes(), 4u);
+  Splices splices;
+  deferred.TakeShared(&splices);
+  std::string joined;
+  splices.Join(buffer, &joined);
+  EXPECT_EQ(buffer, "$4\r\n\r\n");
+  EXPECT_EQ(joined, "$4\r\nkept\r\n");
+}
+
 TEST(RestTest, NothingIsDeferredOnANetLoop) {
   DeferredReply deferred(MayBlock::kNo);
   EXPECT_FALSE(deferred.refused());

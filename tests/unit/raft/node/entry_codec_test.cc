@@ -120,6 +120,24 @@ TEST(EntryCodec, GuardCoversFollowingRecords) {
   EXPECT_FALSE(reader.status().ok());
 }
 
+TEST(EntryCodec, SplicedArgumentsEncodeLikeCopiedOnes) {
+  const std::string large(4096, 'x');
+  const std::vector<std::string_view> args = {"MSET", "a", large, "b", "small", "c", large};
+  std::string copied;
+  AppendGuard({.user = "app"}, &copied);
+  std::string buffer = copied;
+  AppendCommand(3, args, &copied);
+  SealGuard(&copied);
+
+  Splices splices;
+  AppendCommand(3, args, &buffer, &splices);
+  SealGuard(&buffer, splices.bytes());
+  EXPECT_EQ(splices.bytes(), 2 * large.size());
+  std::string joined;
+  splices.Join(buffer, &joined);
+  EXPECT_EQ(joined, copied);
+}
+
 TEST(EntryCodec, HandlesRandomBytes) {
   Random random(7);
   const std::string records = SomeRecords();
