@@ -12,7 +12,7 @@ namespace kiwi {
 
 // --- elements: of a collection, or keys of a database ---
 
-// A read of at most this many elements is short enough for a net loop.
+// A read of at most this many elements is short enough for a net loop or for the applier.
 inline constexpr size_t kShortCount = 128;
 // A read visits at most this many elements while holding its stripe locks. The rest of its reply is
 // produced later.
@@ -33,7 +33,8 @@ inline constexpr size_t kNotWorthCursor = 4 << 10;
 inline constexpr size_t kSmallValueBytes = 8 << 10;
 // A reply refers to a value of at least this size instead of copying it.
 inline constexpr size_t kSharedValueBytesMin = 16 << 10;
-// The longest string in which a net loop may search for bits or count them.
+// The longest string in which a net loop may search for bits or count them. A read that cannot
+// defer its work, such as SUNION, may run in the applier if its values total at most this size.
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
 // A read copies at most this many bytes while holding its stripe locks. The rest of its reply is
 // produced later.
@@ -73,8 +74,8 @@ inline constexpr size_t kUploadBytesMin = 2 << 20;
 
 // --- commands: of a pipeline or a transaction ---
 
-// A normally slow command may run on a net loop if its values are small. One pass over a batch
-// (request::Pass) makes at most this many such exceptions.
+// A normally slow command may run on a net loop or in the applier if its work is small. One pass
+// over a batch (request::Pass) makes at most this many such exceptions.
 inline constexpr size_t kSmallCallsMax = 32;
 // When reads follow writes in a pipeline, at most this many of the reads are handed to the applier
 // together with the writes.

@@ -615,9 +615,9 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
-  const bool fast = IsFast(call.command, call.args);
-  // A net loop must not read a large value, so hand over to a thread that may block. The value may
-  // have grown since the read was attached to the pass.
+  const bool scans = ScansKeyspace(call.command);
+  const bool fast = !scans && IsFast(call.command, call.args);
+  // A net loop must not read a large value, so hand over to a thread that may block.
   if (may_block_ == MayBlock::kNo && !fast &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;
@@ -630,9 +630,14 @@ bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Reque
   if (!fast) not_replayed.emplace();  // Timing a fast read would cost as much as running it.
   if (call.command.Is(commands::kScript)) {
     path_->scripts.RunInPlace(batch, request, call, position.access, reply);
-  } else {
-    path_->reads.Run(batch, call, position.access, &batch.outcome.deferred, reply);
+    return true;
   }
+  // All writes wait for this read, so it gets fewer steps than usual before it must defer its
+  // reply. A scan must not be deferred at all, because it would see later writes.
+  commands::DeferredReply& deferred = batch.outcome.deferred;
+  if (!fast) deferred.set_steps_max(kShortCount);
+  path_->reads.Run(batch, call, position.access, scans ? nullptr : &deferred, reply);
+  deferred.set_steps_max(kMaxStepsAtOnce);
   return true;
 }
 

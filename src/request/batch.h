@@ -4,12 +4,13 @@
 // --- passes ---
 //
 // A batch is executed in passes. A pass goes through the requests in order. It answers a request at
-// once if it can, and encodes writes for the log. A short read that follows a write of the same
-// pass is "attached": the applier runs it at that write's log position. A short script that cannot
-// write is attached too. The replies of a pass are sent before the next pass begins.
+// once if it can, and encodes writes for the log. A read that follows a write of the same
+// pass is "attached": the applier runs it at that write's log position, and defers the reply if it
+// is long. A short script that cannot write is attached too. The replies of a pass are sent before
+// the next pass begins.
 //
 // A pass ends before the last request if, for example:
-//   - A slow request must see the pass's writes.
+//   - A slow request that cannot defer its work, such as KEYS, must see the pass's writes.
 //   - The replies have grown too large.
 //   - A read finds a key that has expired since the last entry (keyspace/due_keys.h). The read
 //     runs in the next pass, after the key is deleted.
@@ -361,7 +362,7 @@ struct Pass {
   // `removals`.
   size_t applied = 0;
   size_t attached_reads = 0;
-  size_t small_calls = 0;  // Calls that are not flagged fast but work on small values.
+  size_t small_calls = 0;  // Calls that are not fast, and were tried on a loop or in the applier.
   // The writes before this request index are known not to produce large values.
   size_t small_end = 0;
   bool slow = false;  // Applying the pass may take long.

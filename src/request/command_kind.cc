@@ -1,8 +1,11 @@
 #include "request/command_kind.h"
 
+#include <algorithm>
+#include <cstdint>
 #include <vector>
 
 #include "base/thresholds.h"
+#include "commands/core/budget.h"
 
 namespace kiwi::request {
 
@@ -18,11 +21,12 @@ bool GrowsMuch(const commands::Command& command, commands::Args args) {
 }  // namespace
 
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
-                      commands::Args args, int db, const keyspace::AccessContext& access) {
+                      commands::Args args, int db, const keyspace::AccessContext& access,
+                      size_t bytes_max) {
   size_t bytes = 0;
   for (const std::string_view arg : args) bytes += arg.size();
   std::vector<int> keys;
-  if (bytes > kSmallValueBytes || !commands::CommandTable::KeyPositions(command, args, &keys) ||
+  if (bytes > bytes_max || !commands::CommandTable::KeyPositions(command, args, &keys) ||
       keys.empty() || GrowsMuch(command, args)) {
     return false;
   }
@@ -32,12 +36,18 @@ bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& com
                                   MayBlock::kNo);
   if (!lock.held()) return false;
   const keyspace::Db database(keyspace, db, access);
+  size_t total = 0;
+  size_t smallest = SIZE_MAX;
   for (const int i : keys) {
     const keyspace::Object* const object = database.FindNoTouch(args[static_cast<size_t>(i)]);
-    if (object != nullptr) bytes += object->memory_bytes();
-    if (bytes > kSmallValueBytes) return false;
+    const size_t value_bytes = object == nullptr ? 0 : object->memory_bytes();
+    total += value_bytes;
+    smallest = std::min(smallest, value_bytes);
   }
-  return true;
+  // An intersection reads only its smallest source, and looks up the members in the others.
+  const bool intersects =
+      command.Is(commands::kReadOnly) && command.spec->cost == commands::CostOfIntersection;
+  return bytes + (intersects ? smallest * keys.size() : total) <= bytes_max;
 }
 
 }  // namespace kiwi::request

@@ -25,6 +25,11 @@ inline bool IsFast(const commands::Command& command, commands::Args args) {
           (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args)));
 }
 
+// Returns true for commands that walk over the keys of a database, such as SCAN and KEYS.
+inline bool ScansKeyspace(const commands::Command& command) {
+  return command.Is(commands::kAllStripes) && !command.Is(commands::kFast | commands::kScript);
+}
+
 // Returns true if a net loop may start processing the call even if the call is not fast. The loop
 // does only the cheap part: it logs a write, checks whether the client must block, or runs the call
 // if its values are small (NamesSmallValues). Anything else moves to a worker. Starting on the loop
@@ -62,10 +67,11 @@ inline bool IsOnKeyspace(const commands::Command& command) {
          command.Is(commands::Special::kExec) || command.Is(commands::Special::kWatch);
 }
 
-// Returns true if the call is cheap enough to run on a net loop: its arguments, the values of its
-// keys and the memory that it may add are all small. Returns false if a key's stripe is locked. The
-// calling thread must not hold any stripe lock.
+// Returns true if the call's arguments and the values that it has to read total at most
+// `bytes_max`, and it adds little memory. With the default, such a call may run on a net loop.
+// Returns false if a key's stripe is locked. The calling thread must not hold any stripe lock.
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
-                      commands::Args args, int db, const keyspace::AccessContext& access);
+                      commands::Args args, int db, const keyspace::AccessContext& access,
+                      size_t bytes_max = kSmallValueBytes);
 
 }  // namespace kiwi::request

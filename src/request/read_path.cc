@@ -7,6 +7,7 @@
 #include "base/mutex.h"
 #include "base/random.h"
 #include "base/thresholds.h"
+#include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
 #include "commands/scripting/function.h"
 #include "raft/node/read_queue.h"
@@ -52,19 +53,11 @@ void KeepParts(commands::DeferredReply& deferred, PassOutcome& outcome) {
 Step ReadPath::Execute(Batch& batch, Request& request) {
   const Call call = Call::Of(batch, request);
   const Command& command = call.command;
-  const bool scans = command.Is(commands::kAllStripes) && !command.Is(commands::kFast);
-  const bool fast = !scans && IsFast(command, call.args);
+  const bool fast = !ScansKeyspace(command) && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
     // To see the pending writes, the request must run either in the applier or in the next pass.
-    // Only short requests may run in the applier, because they delay it. A multi-key read never
-    // counts as short, because its values may grow before it runs.
-    const bool reads_one_key = command.Is(commands::kReadOnly) &&
-                               !command.Is(commands::kBlocking) &&
-                               (command.spec->keys.last == 1 || call.args.size() == 2) &&
-                               command.spec->find_keys == nullptr;
-    if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
-      return Step::kEndPass;
+    if (!fast && !MayAttach(batch, call)) return Step::kEndPass;
     // AUTH, RESET and similar commands must wait for the next pass, because the pending requests
     // still depend on the connection's user, protocol and subscriptions. All commands that change
     // this state have the flag kNoScript.
@@ -189,6 +182,20 @@ bool ReadPath::WritesStaySmall(Batch& batch) const {
       return false;
   }
   return true;
+}
+
+// Returns true if the applier may run a read that is not fast. The read delays all writes while it
+// runs there, so its work must be bounded.
+bool ReadPath::MayAttach(Batch& batch, const Call& call) const {
+  const Command& command = call.command;
+  if (!command.Is(commands::kReadOnly) || ++batch.pass.small_calls > kSmallCallsMax) return false;
+  // The applier cannot defer a scan of the keyspace, so it runs only a SCAN for a few keys.
+  if (ScansKeyspace(command)) return IsFast(command, call.args);
+  // The work of these reads follows the size of their reply, and they defer a large reply.
+  if (commands::IsAlwaysAffordable(command)) return call.args.size() <= kMaxStepsAtOnce;
+  // Other reads, such as SUNION, go through whole values in one step.
+  return WritesStaySmall(batch) &&
+         NamesSmallValues(*keyspace_, command, call.args, call.db, Now(nullptr), kMaxBytesOnLoop);
 }
 
 // Returns true if a net loop may run the request itself.

@@ -98,6 +98,7 @@ class ReadPath {
  private:
   Step AnswerRead(Batch& batch, Request& request);
   bool MayEnlarge(const commands::Command& command, commands::Args args, int db) const;
+  bool MayAttach(Batch& batch, const Call& call) const;
   bool IsShort(Batch& batch, const Request& request) const;
 
   keyspace::Keyspace* const keyspace_;

@@ -180,8 +180,7 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
 }
 
 bool IsLargeHash(const Context& ctx, const Object& hash) {
-  return ctx.deferred != nullptr &&
-         (hash.memory_bytes() > kMaxBytesAtOnce || HashReader(hash).size() > kMaxStepsAtOnce);
+  return IsLongRead(ctx, HashReader(hash).size(), hash.memory_bytes());
 }
 
 }  // namespace kiwi::commands

@@ -79,6 +79,9 @@ class DeferredReply {
   // The bytes that may still be copied under stripe locks, by all commands that share this object
   // (see CopyBudget).
   size_t& copies_left() { return copies_left_; }
+  // The number of elements that one read may visit under stripe locks (see IsLongRead).
+  size_t steps_max() const { return steps_max_; }
+  void set_steps_max(size_t steps) { steps_max_ = steps; }
   // Writes pending parts into `buffer`, the handlers' reply buffer, until the buffer holds `enough`
   // bytes. While pending() is true, the caller may empty the buffer and call again. Returns false
   // if a Write returned false; the read must then run again. Shared parts are copied.
@@ -101,6 +104,7 @@ class DeferredReply {
   bool refused_ = false;
   size_t bytes_ = 0;
   size_t copies_left_;
+  size_t steps_max_ = kMaxStepsAtOnce;
   std::vector<Part> parts_;  // In order of their offsets.
   size_t next_ = 0;          // Index of the next part to write.
   size_t writes_ = 0;        // Number of parts that are not shared.
@@ -160,6 +164,13 @@ class HeldString {
 [[nodiscard]] bool ReplyField(Context& ctx, const keyspace::Object& hash, std::string_view field,
                               CopyBudget& budget);
 
+// Returns true if a read that visits `steps` elements and copies `bytes` should be deferred. Always
+// returns false if ctx.deferred is null.
+inline bool IsLongRead(const Context& ctx, size_t steps, size_t bytes = 0) {
+  constexpr size_t kBytesPerStep = kMaxBytesAtOnce / kMaxStepsAtOnce;
+  return ctx.deferred != nullptr &&
+         (steps > ctx.deferred->steps_max() || bytes > ctx.deferred->steps_max() * kBytesPerStep);
+}
 // Returns true if a read of the whole hash should be deferred (keyspace::HashCursor).
 bool IsLargeHash(const Context& ctx, const keyspace::Object& hash);
 

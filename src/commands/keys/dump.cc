@@ -341,11 +341,11 @@ namespace {
 void Dump(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
   if (object == nullptr) return ctx.reply.Null();
-  if (ctx.deferred == nullptr || !IsSlowToDump(*object)) {
+  const size_t bytes = object->memory_bytes();
+  if (ctx.deferred == nullptr || !(IsLongRead(ctx, 1, bytes) || IsSlowToDump(*object))) {
     return ctx.reply.Bulk(rdb::SealPayload(rdb::EncodeValue(*object, ctx.db.access())));
   }
   if (!ctx.deferred->Accepts()) return;
-  const size_t bytes = object->memory_bytes();
   ctx.deferred->Add(ctx.reply, bytes, [encode = HoldForDump(ctx.db, *object)](ReplyWriter& reply) {
     reply.Bulk(rdb::SealPayload(encode()));
     return true;

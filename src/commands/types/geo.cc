@@ -21,7 +21,6 @@
 
 #include "base/numbers.h"
 #include "base/portable_math.h"
-#include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -901,10 +900,10 @@ void Search(Context& ctx) {
   const GeoArea area = query.Area(TrigonometryFor(ctx));
   if (!AffordsSearch(ctx, set, area)) return;
   Finder finder(area, query.wanted);
-  const size_t steps_max =
-      kMaxStepsAtOnce / static_cast<size_t>(1 + area.extra_work() / kElementWork);
+  const auto steps_per_member = static_cast<size_t>(1 + area.extra_work() / kElementWork);
   const bool may_defer = ctx.deferred != nullptr && set.tree() != nullptr;
-  if (!SearchCells(set, area, may_defer ? steps_max : set.size(), finder, ctx.budget)) {
+  const size_t members_max = may_defer ? ctx.deferred->steps_max() / steps_per_member : set.size();
+  if (!SearchCells(set, area, members_max, finder, ctx.budget)) {
     return DeferSearch(ctx, set, area, query.wanted);
   }
   ReplyFound(ctx.reply, finder.Take(query.wanted), query.wanted);

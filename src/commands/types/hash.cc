@@ -304,7 +304,7 @@ void Hscan(Context& ctx) {
   if (!FindHash(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kHash, &options)) return;
-  if (options.count <= kMaxStepsAtOnce || !IsLargeHash(ctx, *object)) {
+  if (!IsLongRead(ctx, options.count) || !IsLargeHash(ctx, *object)) {
     std::vector<std::string_view> elements;
     PayForExpired(ctx, *object, options.count);
     const LiveHash hash(ctx.db, *object);

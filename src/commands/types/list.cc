@@ -35,12 +35,12 @@ struct MoveEnds {
   bool to_last = false;
 };
 
-// Calls write(list, reply). `much` means that the call is too slow to run under the stripe locks.
-// It is then deferred, and gets a copy of the list that shares the original's chunks.
+// Calls write(list, reply). `much` is the result of IsLongRead. A long call is deferred, and gets a
+// copy of the list that shares the original's chunks.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
-  if (!much || list.chunks() == nullptr || ctx.deferred == nullptr) return write(list, ctx.reply);
+  if (!much || list.chunks() == nullptr) return write(list, ctx.reply);
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<const keyspace::ListChunks>(*list.chunks());
   ctx.deferred->Add(ctx.reply, bytes, [held, write = std::move(write)](resp::ReplyWriter& reply) {
@@ -286,7 +286,7 @@ void Lindex(Context& ctx) {
   if (index < 0 || index >= size) return ctx.reply.Null();
   const auto position = static_cast<size_t>(index);
   const size_t bytes = list.BytesOf(position, position + 1);
-  ReplyFromList(ctx, list, bytes > kMaxBytesAtOnce, bytes,
+  ReplyFromList(ctx, list, IsLongRead(ctx, 1, bytes), bytes,
                 [position](const ListReader& from, ReplyWriter& reply) {
                   StringScratch scratch;
                   reply.Bulk(from.At(position, scratch));
@@ -305,7 +305,7 @@ void Lrange(Context& ctx) {
   const bool many = range.size() > kMaxStepsAtOnce;
   const size_t bytes = many ? object->memory_bytes() / list.size() * range.size()
                             : list.BytesOf(range.begin, range.end);
-  ReplyFromList(ctx, list, many || bytes > kMaxBytesAtOnce, bytes,
+  ReplyFromList(ctx, list, IsLongRead(ctx, range.size(), bytes), bytes,
                 [range](const ListReader& from, ReplyWriter& reply) {
                   reply.Array(range.size());
                   from.ForEach(range.begin, range.end, /*reverse=*/false,
@@ -383,7 +383,7 @@ void Lpos(Context& ctx) {
   if (object == nullptr) return search.many ? ctx.reply.Array(0) : ctx.reply.Null();
   search.text = ctx.args[2];
   const ListReader list(*object);
-  ReplyFromList(ctx, list, list.size() > kMaxStepsAtOnce, 0,
+  ReplyFromList(ctx, list, IsLongRead(ctx, list.size()), 0,
                 [search = std::move(search), budget = ctx.budget](const ListReader& from,
                                                                   ReplyWriter& reply) {
                   ReplyPositions(from, search, budget, reply);

@@ -265,7 +265,7 @@ void Sscan(Context& ctx) {
   if (!ParseScanOptions(ctx, 3, Scanned::kSet, &options)) return;
   const SetReader set(*object);
   const bool in_steps = ctx.deferred != nullptr && set.has_fields();
-  if (options.count <= kMaxStepsAtOnce || !IsLargeSet(ctx, *object)) {
+  if (!IsLongRead(ctx, options.count) || !IsLargeSet(ctx, *object)) {
     ScanReply scan(ctx.reply);
     const uint64_t next = set.Scan(options.cursor, options.count, [&](std::string_view member) {
       if (options.match.slow() && in_steps) return;

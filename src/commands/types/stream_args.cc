@@ -6,7 +6,6 @@
 #include <vector>
 
 #include "base/numbers.h"
-#include "base/thresholds.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
@@ -123,7 +122,7 @@ void ReplyStreamEntry(ReplyWriter& reply, const StreamEntry& entry, size_t extra
 bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRange& range) {
   const uint64_t count = entries.Count(range);
   const size_t bytes = count == 0 ? 0 : entries.memory_bytes() / entries.size() * count;
-  if (ctx.deferred == nullptr || (count <= kMaxStepsAtOnce && bytes <= kMaxBytesAtOnce)) {
+  if (!IsLongRead(ctx, count, bytes)) {
     WriteRange(ctx.reply, entries, range, count);
     return true;
   }

@@ -621,8 +621,7 @@ void ReplyRange(Context& ctx, Choice choice, const RangeOptions& implied) {
   if (object == nullptr) return ctx.reply.Array(0);
   const ZsetReader set(*object);
   const size_t bytes = object->memory_bytes() / set.size() * range.size();
-  if (set.tree() != nullptr && ctx.deferred != nullptr &&
-      (range.size() > kMaxStepsAtOnce || bytes > kMaxBytesAtOnce)) {
+  if (set.tree() != nullptr && IsLongRead(ctx, range.size(), bytes)) {
     if (!ctx.deferred->Accepts()) return;
     const auto held = std::make_shared<ScoredRange>(set.tree()->Range(range.begin, range.end));
     return ctx.deferred->Add(ctx.reply, bytes, [held, options](ReplyWriter& reply) {

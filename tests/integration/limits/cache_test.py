@@ -118,6 +118,32 @@ def test_small_reads_share_the_commits_of_their_pipeline(client, write, read, re
     assert replies == [1, reply] * 100 and commits <= 20
 
 
+def test_reads_of_large_values_share_the_commits_of_their_pipeline(client):
+    many = range(3000)
+    client.pipeline([*(("XADD", "stream", f"1-{i + 1}", "f", i) for i in many),
+                     *(("GEOADD", "places", 13 + i / 1000, 52, i) for i in many),
+                     *(("HSET", "hash", i, i) for i in many), ("SADD", "set", *(f"m{i}" for i in many)),
+                     ("SADD", "few", "m1", "other"), ("RPUSH", "list", *many), ("SET", "n", 0)])
+    short = [("XREVRANGE", "stream", "+", "-", "COUNT", 1), ("SINTER", "few", "set"), ("SUNION", "few", "few"),
+             ("MGET", *range(100)), ("GEOSEARCH", "places", "FROMLONLAT", 14, 52, "BYRADIUS", 1, "km"),
+             ("HSCAN", "hash", 0), ("ZSCAN", "places", 0), ("LINDEX", "list", 1500), ("SCAN", 0),
+             ("XREAD", "STREAMS", "stream", "1-2999"), ("OBJECT", "ENCODING", "hash")]
+    deferred = [("XRANGE", "stream", "-", "+", "COUNT", 300), ("HSCAN", "hash", 0, "COUNT", 300), ("DUMP", "list"),
+                ("SSCAN", "set", 0, "COUNT", 300), ("LPOS", "list", 2999), ("ZRANGE", "places", 0, 299),
+                ("LRANGE", "list", 0, 299), ("GEOSEARCH", "places", "FROMLONLAT", 14, 52, "BYRADIUS", 10, "km")]
+    for read in short + deferred:
+        alone = client.command(*read)
+        replies, commits = commits_of(client, [("SET", "n", 1), read] * 20)
+        assert replies == ["OK", alone] * 20 and commits <= 10, read
+
+
+def test_a_deferred_read_does_not_see_the_later_writes_of_its_pipeline(client):
+    client.pipeline([("HSET", "hash", *(word for i in range(600) for word in (i, 0))), ("RPUSH", "list", *[0] * 3000)])
+    replies = client.pipeline([words for i in range(1, 6) for words in (
+        ("HSET", "hash", 0, i), ("HVALS", "hash"), ("LSET", "list", 0, i), ("LRANGE", "list", 0, -1))])
+    assert [sum(map(int, values)) for values in replies[1::2]] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]
+
+
 @pytest.mark.parametrize("through", ["node", "follower", "shard"])
 def test_watches_and_read_only_scripts_share_the_commits_of_their_pipeline(request, start_shards, through):
     key = "k"
@@ -147,8 +173,8 @@ def test_watches_and_read_only_scripts_share_the_commits_of_their_pipeline(reque
 def test_a_read_of_a_value_that_its_pipeline_makes_large_is_not_left_to_the_applier(client):
     def commits(size, *move):
         client.pipeline([("DEL", "from", "to"), ("RPUSH", "from", *range(size))])
-        replies, count = commits_of(client, [*move, ("LPOS", "to", "absent"), ("SET", "after", 1)])
-        assert replies[-2:] == [None, "OK"]
+        replies, count = commits_of(client, [*move, ("SORT_RO", "to", "LIMIT", 0, 1), ("SET", "after", 1)])
+        assert replies[-2:] == [[b"0"], "OK"]
         return count
 
     for move in ([("RENAME", "from", "to")], [("COPY", "from", "to")], in_multi(("RENAME", "from", "to"))):
