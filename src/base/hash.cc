@@ -4,7 +4,6 @@
 #include <isa-l/crc64.h>
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
-#include <xxhash.h>
 
 #include <array>
 #include <cstddef>
@@ -12,7 +11,10 @@
 
 #include "base/check.h"
 
+// Compile XXH3 into this file. For short keys, a call into the shared library is a large share of
+// the cost.
 #define XXH_INLINE_ALL
+#include <xxhash.h>
 
 namespace kiwi {
 
@@ -22,8 +24,8 @@ namespace {
 
 constexpr uint16_t kCrc16Polynomial = 0x1021;
 
-// Lookup tables for a CRC16 that handles eight bytes per step. Speed matters, because each command
-// computes the slot of its key several times.
+// Lookup tables for a CRC16 that handles eight bytes per step. Speed matters, because each key of
+// each command needs its slot.
 constexpr auto kCrc16Tables = [] {
   std::array<std::array<uint16_t, 256>, 8> t{};
   for (unsigned i = 0; i < 256; ++i) {
@@ -48,6 +50,7 @@ unsigned Fold(unsigned crc, const unsigned char* p) {
     return ((crc << 8) & 0xffff) ^ kCrc16Tables[0][(crc >> 8) ^ p[0]];
   } else {
     crc = kCrc16Tables[N - 1][(crc >> 8) ^ p[0]] ^ kCrc16Tables[N - 2][(crc & 0xff) ^ p[1]];
+#pragma GCC unroll 8
     for (size_t i = 2; i < N; ++i) crc ^= kCrc16Tables[N - 1 - i][p[i]];
     return crc;
   }
