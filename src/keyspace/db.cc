@@ -43,10 +43,10 @@ int64_t Db::display_ms() const {
 const Object* Db::FindStored(std::string_view key) const {
   KIWI_DCHECK(DeclaredKeys::Allow(key), "a command touches a key that it has not declared");
   Keyspace::Impl& impl = keyspace_.impl();
-  const uint16_t slot = KeySlot(key);
+  const uint16_t slot = access_.SlotOf(key);
   const DbStripe* stripe = impl.FindStripe(index_, StripeOf(slot));
   if (stripe == nullptr) return nullptr;
-  return stripe->table(slot).Find(stripe->Hash(key), key);
+  return stripe->table(slot).Find(access_.HashOf(key, impl.options.hash_seed), key);
 }
 
 const Object* Db::FindNoTouch(std::string_view key) const {
@@ -108,12 +108,12 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   Keyspace::Impl& impl = keyspace_.impl();
   const ModifiedFloors& floors = impl.floors[static_cast<size_t>(index_)];
   if (floors.swapped > since || (existed && floors.flushed > since)) return true;
-  const uint16_t slot = KeySlot(key);
+  const uint16_t slot = access_.SlotOf(key);
   // If the slot has migrated after index `since`, another shard may have changed the key.
   if (impl.slots.moved_at(slot) > since) return true;
   // Expiry counts as a change, even if no log entry has removed the key yet.
   if (existed && FindNoTouch(key) == nullptr) return true;
-  const uint64_t hash = Hash64(key, impl.options.hash_seed);
+  const uint64_t hash = access_.HashOf(key, impl.options.hash_seed);
   return impl.stripe(StripeOf(slot)).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
 }
 

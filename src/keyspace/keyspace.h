@@ -75,6 +75,23 @@ struct LookupCounts {
   uint64_t misses = 0;
 };
 
+// A key with its slot and its hash. The thread that parses a request computes them once, so that
+// the applier, which all writes share, does not have to.
+struct HashedKey {
+  static HashedKey Of(std::string_view key, uint64_t seed) {
+    return {.text = key, .seed = seed, .hash = Hash64(key, seed), .slot = KeySlot(key)};
+  }
+  // Returns true if `key` is a view of the same bytes. An equal key elsewhere does not count.
+  bool Is(std::string_view key) const {
+    return key.data() == text.data() && key.size() == text.size();
+  }
+
+  std::string_view text;
+  uint64_t seed = 0;  // Installing a snapshot may change the keyspace's seed.
+  uint64_t hash = 0;
+  uint16_t slot = 0;
+};
+
 // The time and context of a command. A write uses the time of its own log entry. A read uses the
 // time of the last entry that it may see.
 struct AccessContext {
@@ -90,6 +107,16 @@ struct AccessContext {
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
   // The level of the entry being applied. A read runs on one node only, so it uses the newest.
   uint64_t feature_level = kNewestFeatureLevel;
+  const HashedKey* hashed_key = nullptr;  // Optional. It saves work, and changes no result.
+
+  // These return KeySlot(key) and Hash64(key, seed).
+  uint16_t SlotOf(std::string_view key) const {
+    return hashed_key != nullptr && hashed_key->Is(key) ? hashed_key->slot : KeySlot(key);
+  }
+  uint64_t HashOf(std::string_view key, uint64_t seed) const {
+    const bool known = hashed_key != nullptr && hashed_key->Is(key) && hashed_key->seed == seed;
+    return known ? hashed_key->hash : Hash64(key, seed);
+  }
 
   // These convert between Unix time and replicated-clock time, which is used for stored expiry
   // times. The results saturate instead of overflowing, and FromUnixMs never returns a negative

@@ -6,11 +6,6 @@
 
 namespace kiwi::keyspace {
 
-Prefetch::Hashes Prefetch::HashesOf(const Keyspace& keyspace, std::string_view key,
-                                    std::string_view element) {
-  return {.key = Hash64(key, keyspace.hash_seed()), .element = HashOfElement(keyspace, element)};
-}
-
 uint64_t Prefetch::HashOfElement(const Keyspace& keyspace, std::string_view element) {
   return element.empty() ? 0 : Hash64(element, keyspace.hash_seed());
 }

@@ -28,8 +28,7 @@ class Prefetch {
     uint64_t key;
     uint64_t element;  // hash of the collection element to look up; 0 for none
   };
-  // These compute the hashes for Add ahead of time. Any thread may call them, without a lock.
-  static Hashes HashesOf(const Keyspace& keyspace, std::string_view key, std::string_view element);
+  // Computes Hashes::element ahead of time. Any thread may call this, without a lock.
   static uint64_t HashOfElement(const Keyspace& keyspace, std::string_view element);
 
   explicit Prefetch(Keyspace& keyspace) : keyspace_(keyspace) {}

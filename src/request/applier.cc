@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <optional>
+#include <utility>
 
 #include "base/clock.h"
 #include "base/fields.h"
@@ -455,8 +456,8 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
                        uint64_t db_index, ReplyWriter& reply, commands::DeferredReply* deferred,
                        uint64_t client_id) {
   if (MustLeave()) return false;
-  const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args), LockMode::kExclusive,
-                        may_block_);
+  const StripeLock lock(*keyspace_, StripesOfCall(command, args, position.access.hashed_key),
+                        LockMode::kExclusive, may_block_);
   if (!lock.held()) return false;
   const uint64_t ordinal = position.ordinal++;
   const auto run = [&](Args call) {
@@ -541,15 +542,22 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   const bool is_script = head.state == RequestState::kWrite && head.command->Is(commands::kScript);
   if (batch.pass.next - first == 1 && !is_script) return batch.pass.next;
   keyspace::Prefetch prefetch(*keyspace_);
+  uint64_t last_hash = 0;
   size_t i = first;
   for (; i < batch.pass.next && !prefetch.full(); ++i) {
     const Request& request = batch.requests[i];
     if (request.state != RequestState::kWrite && request.state != RequestState::kRead) continue;
-    if (batch.IsUploaded(i)) continue;  // A huge argument would take long to hash.
+    if (batch.IsUploaded(i)) continue;  // A huge element would take long to hash.
     const Args args = batch.ArgsOf(request);
-    size_t key = static_cast<size_t>(request.command->spec->keys.first);
-    if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
-    if (key > 0) prefetch.Add(request.db, args[key], ElementHint(*request.command, args));
+    if (const keyspace::HashedKey* const key = request.hashed_key()) {
+      const std::string_view element = ElementHint(*request.command, args);
+      // Many pipelines work on a single key.
+      if (std::exchange(last_hash, key->hash) == key->hash && element.empty()) continue;
+      const uint64_t element_hash = keyspace::Prefetch::HashOfElement(*keyspace_, element);
+      prefetch.Add(request.db, key->slot, {.key = key->hash, .element = element_hash});
+    } else if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") {
+      prefetch.Add(request.db, args[3]);
+    }
   }
   prefetch.Run();
   return i;
@@ -602,9 +610,11 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
       request.logged_args.empty() ? *request.command : *CommandTable::Get().Find(args);
   const size_t begin = reply.buffer().size();
   CommandRecorder::Scope scope(&path_->recorder, batch, Call::Of(batch, request), reply.buffer());
-  if (!RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
-                batch.session().id()))
-    return false;
+  if (request.logged_args.empty()) position.access.hashed_key = request.hashed_key();
+  const bool ran = RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
+                            batch.session().id());
+  position.access.hashed_key = nullptr;
+  if (!ran) return false;
   const bool waits_again =
       batch.wait.request == batch.pass.applied &&
       path_->blocking.FinishAttempt(batch, std::string_view(reply.buffer()).substr(begin));
@@ -622,7 +632,7 @@ bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Reque
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;
   }
-  const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+  const StripeLock lock(*keyspace_, StripesOfCall(call.command, call.args, call.key),
                         LockMode::kShared, may_block_);
   if (!lock.held()) return false;
   const HoldingStripes holding;

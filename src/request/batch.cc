@@ -22,8 +22,8 @@ void Requests::Clear() {
   slow_ = on_keyspace_ = own_pace_ = false;
 }
 
-void Requests::Add(const commands::Command* command, size_t first_arg,
-                   scheduler::Priority priority) {
+void Requests::Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority,
+                   uint64_t hash_seed) {
   const size_t count = args_.size() - first_arg;
   priority_ = priority;
   if (command != nullptr) {
@@ -38,6 +38,9 @@ void Requests::Add(const commands::Command* command, size_t first_arg,
   items_.push_back({.command = command,
                     .first_arg = static_cast<uint32_t>(first_arg),
                     .arg_count = static_cast<uint32_t>(count)});
+  if (command == nullptr || command->spec->keys.first != 1 || count < 2) return;
+  if (const std::string_view key = args_[first_arg + 1]; key.size() <= kSmallValueBytes)
+    items_.back().key = keyspace::HashedKey::Of(key, hash_seed);
 }
 
 void Requests::AddProtocolError(std::string_view text) {

@@ -132,6 +132,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
+#include "keyspace/keyspace.h"
 #include "net/connection.h"
 #include "net/loop.h"
 #include "raft/node/proposal.h"
@@ -167,6 +168,7 @@ struct Request {
   // True for a request that could not be parsed. Its only argument is then the error text, and the
   // connection will close.
   const bool protocol_error = false;
+  keyspace::HashedKey key = {};  // Unset unless the first argument is a key of moderate size.
 
   // --- as executed ---
   RequestState state = RequestState::kWaiting;
@@ -190,6 +192,9 @@ struct Request {
   // The logged form of a script, a ONCE or a write with uploads. Empty for other commands.
   std::vector<std::string_view> logged_args;
 
+  const keyspace::HashedKey* hashed_key() const {
+    return key.text.data() != nullptr ? &key : nullptr;
+  }
   bool is_exec() const { return command != nullptr && command->Is(commands::Special::kExec); }
 };
 
@@ -209,9 +214,10 @@ class Requests {
   // --- for the session, before it submits the batch ---
   void Clear();
   // The parser appends the next request's arguments to this vector. Add then creates a request from
-  // the arguments at index `first_arg` and beyond.
+  // the arguments at index `first_arg` and beyond. `hash_seed` is that of the keyspace.
   std::vector<std::string_view>& parsed_args() { return args_; }
-  void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority);
+  void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority,
+           uint64_t hash_seed);
   // Adds a final request that reports a parse error. `text` must outlive the request.
   void AddProtocolError(std::string_view text);
   // Consumes the first `size` bytes of the connection's input, and keeps them alive because the

@@ -61,6 +61,16 @@ inline std::string_view ElementHint(const commands::Command& command, commands::
   return last ? args.back() : std::string_view();
 }
 
+// Returns CommandTable::Stripes(command, args). `key` is null, or the key in args[1].
+inline keyspace::StripeSet StripesOfCall(const commands::Command& command, commands::Args args,
+                                         const keyspace::HashedKey* key) {
+  const commands::CommandSpec& spec = *command.spec;
+  const bool only_key = key != nullptr && spec.keys.last == 1 && spec.find_keys == nullptr &&
+                        !command.Is(commands::kAllStripes);
+  return only_key ? keyspace::StripeSet::OfSlot(key->slot)
+                  : commands::CommandTable::Stripes(command, args);
+}
+
 // Returns true for commands on the keyspace. The circuit breaker refuses only these.
 inline bool IsOnKeyspace(const commands::Command& command) {
   return command.Is(commands::kWrite | commands::kReadOnly) ||

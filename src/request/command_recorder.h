@@ -29,9 +29,11 @@ struct Call {
   commands::Args args;
   int db = 0;
   bool tracked = false;  // True if CLIENT TRACKING must remember the keys that the call reads.
+  const keyspace::HashedKey* key = nullptr;  // Null, or the key in args[1].
 
   static Call Of(const Batch& batch, const Request& request) {
-    return {*request.command, batch.ArgsOf(request), request.db, request.tracked};
+    return {*request.command, batch.ArgsOf(request), request.db, request.tracked,
+            request.hashed_key()};
   }
 };
 

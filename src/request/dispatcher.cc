@@ -47,14 +47,11 @@ std::array<uint64_t, kPauseBuckets> Pauses::histogram() const {
 
 bool UpcomingKeys::Add(const keyspace::Keyspace& keyspace, int db, const Request& request,
                        commands::Args args) {
-  if (count_ == keys_.size() || request.command == nullptr ||
-      request.command->spec->keys.first != 1 || args.size() < 2) {
-    return false;
-  }
-  keys_[count_++] = {.hashes = keyspace::Prefetch::HashesOf(keyspace, args[1],
-                                                            ElementHint(*request.command, args)),
-                     .slot = KeySlot(args[1]),
-                     .db = db};
+  const keyspace::HashedKey* const key = request.hashed_key();
+  if (count_ == keys_.size() || key == nullptr) return false;
+  const uint64_t element =
+      keyspace::Prefetch::HashOfElement(keyspace, ElementHint(*request.command, args));
+  keys_[count_++] = {.hashes = {.key = key->hash, .element = element}, .slot = key->slot, .db = db};
   return true;
 }
 

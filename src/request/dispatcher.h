@@ -110,7 +110,7 @@ struct Backpressure {
 // The class is not thread-safe.
 class UpcomingKeys {
  public:
-  // Adds the request's first key. Returns false if args[1] is not a key or the collection is full.
+  // Adds the request's first key. Returns false if it has none or the collection is full.
   bool Add(const keyspace::Keyspace& keyspace, int db, const Request& request, commands::Args args);
   // Adds another element (a field or member) to prefetch for the most recently added key.
   void AddElement(const keyspace::Keyspace& keyspace, std::string_view element);

@@ -20,7 +20,6 @@ namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
-using commands::CommandTable;
 using keyspace::AccessContext;
 using keyspace::LockMode;
 using keyspace::StripeLock;
@@ -96,7 +95,7 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
     commands::DeferredReply deferred(may_block);
     Lookups lookups;
     {
-      const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+      const StripeLock lock(*keyspace_, StripesOfCall(call.command, call.args, call.key),
                             SharedModeFor(call), may_block);
       if (!lock.held()) return batch.MoveToWorker();
       if (SlotsChanged(batch)) return Step::kEndPass;
@@ -135,7 +134,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   const size_t begin = replies.size();
   CommandRecorder::Scope scope(recorder_, batch, call, replies);
   {
-    const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+    const StripeLock lock(*keyspace_, StripesOfCall(call.command, call.args, call.key),
                           SharedModeFor(call), ThreadMayBlock());
     if (!lock.held() || SlotsChanged(batch)) return std::nullopt;
     keyspace::DueKeys due = NewDueKeys();
@@ -249,6 +248,7 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                        commands::ScriptRun* script) {
   access.notes_access = session.Touches(call.command);
   access.lookups = &lookups->counts;
+  access.hashed_key = call.key;
   if (events_->wants_misses()) access.missed = &lookups->missed;
   CallHandler(*keyspace_, call.command,
               {.args = call.args,

@@ -212,6 +212,7 @@ bool Session::ParseInput() {
   Requests& requests = batch_.requests;
   std::vector<std::string_view>& parsed = requests.parsed_args();
   const commands::Renames renames = commands::Renames::Local();
+  const uint64_t hash_seed = path_.keyspace.hash_seed();
   size_t used = 0;
   while (requests.size() < max_requests && used < kMaxBatchBytes) {
     const size_t first = parsed.size();
@@ -242,7 +243,7 @@ bool Session::ParseInput() {
       used -= consumed;
       break;
     }
-    requests.Add(command, first, priority);
+    requests.Add(command, first, priority, hash_seed);
     // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
     if (command != nullptr && command->spec->ends_batch) break;
   }

@@ -14,7 +14,7 @@ void Add(Requests* requests, std::initializer_list<std::string_view> args) {
   const size_t first = requests->parsed_args().size();
   requests->parsed_args().insert(requests->parsed_args().end(), args);
   requests->Add(CommandTable::Get().Find({args.begin(), args.size()}), first,
-                scheduler::Priority::kNormal);
+                scheduler::Priority::kNormal, /*hash_seed=*/0);
 }
 
 TEST(RequestsTest, FastCommandsOnTheKeyspaceAreNotSlow) {
