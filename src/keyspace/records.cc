@@ -20,6 +20,7 @@ void Records::ForEach(std::string_view prefix,
 void Records::Set(std::string_view name, std::string text) {
   const auto it = records_.try_emplace(std::string(name)).first;
   it->second = std::make_shared<const std::string>(std::move(text));
+  ++version_;
   for (RecordListener* listener : listeners_) listener->OnRecordChanged(name, it->second.get());
 }
 
@@ -27,6 +28,7 @@ bool Records::Remove(std::string_view name) {
   const auto it = records_.find(name);
   if (it == records_.end()) return false;
   records_.erase(it);
+  ++version_;
   for (RecordListener* listener : listeners_) listener->OnRecordChanged(name, nullptr);
   return true;
 }
@@ -53,12 +55,14 @@ Status Records::Load(std::string_view encoded) {
     }
     added.first->second = std::make_shared<const std::string>(text);
   }
+  ++version_;
   for (RecordListener* listener : listeners_) listener->OnRecordsReplaced();
   return {};
 }
 
 void Records::TakeFrom(Records& loaded) {
   records_.swap(loaded.records_);
+  ++version_;
   for (RecordListener* listener : listeners_) listener->OnRecordsReplaced();
 }
 

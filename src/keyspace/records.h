@@ -7,6 +7,7 @@
 // read them, hold any one stripe.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <memory>
 #include <string>
@@ -42,6 +43,9 @@ class Records {
   void ForEach(std::string_view prefix,
                FunctionRef<void(std::string_view name, const Text& text)> visit) const;
 
+  // Returns a number that changes whenever a record does. It differs between nodes.
+  uint64_t version() const { return version_; }
+
   void Set(std::string_view name, std::string text);
   bool Remove(std::string_view name);  // Returns false if there is no such record.
 
@@ -56,6 +60,7 @@ class Records {
 
  private:
   std::map<std::string, Text, std::less<>> records_;
+  uint64_t version_ = 1;
   std::vector<RecordListener*> listeners_;
 };
 

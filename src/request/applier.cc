@@ -87,6 +87,11 @@ bool IsInternalRecord(const raft::RecordReader& reader) {
   return command != nullptr && command->Is(commands::kInternal) && !command->Is(commands::kScript);
 }
 
+bool DigestMatches(const raft::Guard& guard, uint64_t user_digest, uint64_t slots_version) {
+  return guard.digest == GuardDigest(user_digest, slots_version) ||
+         guard.digest == GuardDigest(user_digest, 0);
+}
+
 }  // namespace
 
 uint64_t CountRecords(std::string_view records) {
@@ -97,9 +102,7 @@ uint64_t CountRecords(std::string_view records) {
 
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records,
                 uint64_t slots_version) {
-  const uint64_t user_digest = acl::UserDigest(records, guard.user);
-  return guard.digest == GuardDigest(user_digest, slots_version) ||
-         guard.digest == GuardDigest(user_digest, 0);
+  return DigestMatches(guard, acl::UserDigest(records, guard.user), slots_version);
 }
 
 Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
@@ -218,6 +221,16 @@ bool Applier::ApplyInternal(ApplyPosition& position, InternalWrite& write) {
   return true;
 }
 
+uint64_t Applier::DigestOfUser(std::string_view user) {
+  const keyspace::Records& all = records();
+  if (last_digest_.records_version != all.version() || last_digest_.user != user) [[unlikely]] {
+    last_digest_ = {.user = std::string(user),
+                    .records_version = all.version(),
+                    .digest = acl::UserDigest(all, user)};
+  }
+  return last_digest_.digest;
+}
+
 Status Applier::Replay(ApplyPosition& position, std::string_view all) {
   reader_ = {};
   std::string_view records = all.substr(progress_.replayed);
@@ -228,7 +241,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     if (!reader_.Next(&records)) return reader_.status();
     if (reader_.kind() == raft::RecordKind::kGuard) {
       const raft::Guard& guard = reader_.guard();
-      if (GuardHolds(guard, keyspace_->records(), keyspace_->slots().version())) continue;
+      if (DigestMatches(guard, DigestOfUser(guard.user), keyspace_->slots().version())) continue;
       position.ordinal += CountRecords(records.substr(0, guard.length));
       records.remove_prefix(guard.length);
       continue;
@@ -495,11 +508,11 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   const std::string& user = session.user().name;
   const raft::Guard guard{.user = user,
                           .digest = GuardDigest(pass.user_digest, pass.slots_version)};
-  if (!GuardHolds(guard, records(), keyspace_->slots().version())) [[unlikely]] {
+  if (!DigestMatches(guard, DigestOfUser(user), keyspace_->slots().version())) [[unlikely]] {
     std::string skipped;
     batch.AppendRecords(&skipped);
     position.ordinal += CountRecords(skipped);
-    runner_->OnSkipped(batch, acl::UserDigest(records(), user));
+    runner_->OnSkipped(batch, DigestOfUser(user));
     return true;
   }
   if (session.login.provisional() && session.login.Refresh()) session.login.Confirm();

@@ -124,6 +124,12 @@ class Applier final : public raft::StateMachine {
     size_t replayed = 0;   // Bytes already consumed from the records being replayed.
   };
 
+  struct UserDigest {
+    std::string user;
+    uint64_t records_version = 0;
+    uint64_t digest = 0;
+  };
+
   void WritePlantedKey();
   void AdvanceClock(const raft::EntryTime& time);
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
@@ -142,6 +148,8 @@ class Applier final : public raft::StateMachine {
   // null.
   void EndRecord(Batch* cause);
   const keyspace::Records& records() const { return keyspace_->records(); }
+  // Returns acl::UserDigest. Every batch is guarded by one, so the last result is cached.
+  uint64_t DigestOfUser(std::string_view user);
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   Status Replay(ApplyPosition& position, std::string_view records);
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
@@ -200,6 +208,7 @@ class Applier final : public raft::StateMachine {
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
   keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;
+  UserDigest last_digest_;
   raft::RecordReader reader_;
   raft::RecordReader ahead_;  // For PrefetchRecords.
   std::string discarded_replies_;
