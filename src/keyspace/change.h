@@ -108,8 +108,9 @@ class ChangeListener {
 // if that is set.
 class CommandCall {
  public:
-  // `access` comes from the log entry, or from the read command that runs the script.
-  CommandCall(Keyspace& keyspace, int db, const AccessContext& access, const Cause& cause);
+  // `access` comes from the log entry, or from the read command that runs the script. `cause` must
+  // outlive this object.
+  CommandCall(Keyspace& keyspace, int db, const AccessContext& access, Cause* cause);
   ~CommandCall();
   CommandCall(const CommandCall&) = delete;
   CommandCall& operator=(const CommandCall&) = delete;
@@ -118,7 +119,7 @@ class CommandCall {
 
  private:
   std::vector<std::vector<std::string>> effects_;
-  Cause cause_;
+  Cause& cause_;
   Db db_;
 };
 

@@ -221,11 +221,10 @@ void Keyspace::TakeContents(Keyspace& loaded) {
   for (int db = 0; db < databases(); ++db) impl_->RaiseDatabaseChange(db);
 }
 
-CommandCall::CommandCall(Keyspace& keyspace, int db, const AccessContext& access,
-                         const Cause& cause)
-    : cause_(cause), db_(keyspace, db, [&] {
+CommandCall::CommandCall(Keyspace& keyspace, int db, const AccessContext& access, Cause* cause)
+    : cause_(*cause), db_(keyspace, db, [&] {
         AccessContext own = access;
-        own.cause = &cause_;
+        own.cause = cause;
         return own;
       }()) {
   const Keyspace::Impl& impl = keyspace.impl();

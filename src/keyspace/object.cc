@@ -90,7 +90,10 @@ void Object::Free(Object* object) { std::free(object); }
 bool Object::ReuseAs(const Shape& shape, size_t value_size) {
   const size_t key_bytes = key_size();
   if (KeyOffsetFor(FlagsFor(shape, key_bytes)) != KeyOffset()) return false;
-  if (AllocationSize(SizeFor(shape, key_bytes, value_size)) != node_bytes()) return false;
+  if (value_size != value_size_ &&
+      AllocationSize(SizeFor(shape, key_bytes, value_size)) != node_bytes()) {
+    return false;
+  }
   new (this) Object(shape, key_bytes, value_size);
   return true;
 }

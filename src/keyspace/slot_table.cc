@@ -1,7 +1,6 @@
 #include "keyspace/slot_table.h"
 
 #include <algorithm>
-#include <array>
 #include <bit>
 #include <cstdlib>
 #include <new>
@@ -22,9 +21,6 @@ namespace kiwi::keyspace {
 
 namespace {
 
-// Leaf capacities that fill jemalloc's size classes (48, 64, 96 bytes and so on). Beyond the last
-// one, the capacity doubles.
-constexpr std::array<uint8_t, 9> kSteps = {3, 5, 8, 12, 16, 19, 23, 26, 32};
 constexpr unsigned kStepMax = 24;
 
 constexpr int64_t kDueEpochMs = 1577836800000;  // 2020-01-01T00:00:00Z
@@ -51,10 +47,6 @@ uint32_t DueUnits(int64_t at_ms) {
   return static_cast<uint32_t>(std::min<int64_t>(units, kNeverDue - 1));
 }
 
-size_t Leaf::StepCapacity(unsigned step) {
-  return step < kSteps.size() ? kSteps[step] : kSplitCount << (step - kSteps.size() + 1);
-}
-
 unsigned Leaf::StepFor(size_t n) {
   unsigned step = 0;
   while (StepCapacity(step) < n) ++step;
@@ -69,7 +61,6 @@ size_t Leaf::BytesFor(size_t capacity) {
 }
 
 size_t Leaf::CapacityFor(size_t n) { return StepCapacity(StepFor(n)); }
-size_t Leaf::capacity() const { return StepCapacity(step_); }
 size_t Leaf::memory_bytes() const { return AllocationSize(BytesFor(capacity())); }
 
 Leaf* Leaf::New(int depth, size_t capacity) {

@@ -8,6 +8,7 @@
 // they have released the lock.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
@@ -43,7 +44,7 @@ class alignas(8) Leaf {
   static size_t CapacityFor(size_t n);
 
   size_t count() const { return count_; }
-  size_t capacity() const;
+  size_t capacity() const { return StepCapacity(step_); }
   int depth() const { return static_cast<int>(depth_); }
   size_t memory_bytes() const;
 
@@ -92,9 +93,15 @@ class alignas(8) Leaf {
   uint32_t RecomputeMinDue() const;
 
  private:
+  // Leaf capacities that fill jemalloc's size classes (48, 64, 96 bytes and so on). Beyond the last
+  // one, the capacity doubles.
+  static constexpr std::array<uint8_t, 9> kSteps = {3, 5, 8, 12, 16, 19, 23, 26, 32};
+
   explicit Leaf(int depth, unsigned step)
       : count_(0), depth_(static_cast<uint32_t>(depth) & 0x3f), step_(step & 0x1f) {}
-  static size_t StepCapacity(unsigned step);
+  static size_t StepCapacity(unsigned step) {
+    return step < kSteps.size() ? kSteps[step] : kSplitCount << (step - kSteps.size() + 1);
+  }
   static unsigned StepFor(size_t n);
   static size_t BytesFor(size_t capacity);
 

@@ -92,6 +92,11 @@ bool DigestMatches(const raft::Guard& guard, uint64_t user_digest, uint64_t slot
          guard.digest == GuardDigest(user_digest, 0);
 }
 
+// Kept out of line, so that the usual record, which wakes nobody, pays only for a check.
+[[gnu::noinline]] void RunServable(BlockedClients& blocked, BatchRunner& runner, Batch* cause) {
+  for (Batch* const woken : blocked.TakeServable()) runner.RunWoken(*woken, cause);
+}
+
 }  // namespace
 
 uint64_t CountRecords(std::string_view records) {
@@ -543,7 +548,7 @@ void Applier::EndRecord(Batch* cause) {
 void Applier::ServeBlocked(Batch* cause) {
   if (path_ == nullptr || !path_->blocked.woken()) [[likely]]
     return;
-  for (Batch* const woken : path_->blocked.TakeServable()) runner_->RunWoken(*woken, cause);
+  RunServable(path_->blocked, *runner_, cause);
 }
 
 // Prefetches the keys of the requests from index `first` on. Returns the index of the first request

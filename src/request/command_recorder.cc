@@ -138,6 +138,14 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
+// Returns an upper bound for RequestBytes, which is cheaper to compute.
+int64_t RequestBytesMax(commands::Args args) {
+  constexpr size_t kFramingBytesMax = 1 + kMaxInt64Chars + 4;
+  size_t bytes = (args.size() + 1) * kFramingBytesMax;
+  for (const std::string_view arg : args) bytes += arg.size();
+  return static_cast<int64_t>(bytes);
+}
+
 // Returns true if the call's large arguments have been freed, so MONITOR cannot show them. An
 // Upload frees them unless a monitor was attached when the upload began.
 bool HasLostInput(const Batch& batch, const Call& call) {
@@ -341,15 +349,18 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
     }
   }
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
-  const CallSize size{
+  CallSize size{
       .elapsed_ns = elapsed_ns,
-      .request_bytes = RequestBytes(call_.args),
+      .request_bytes = RequestBytesMax(call_.args),
       .reply_bytes = static_cast<int64_t>(written - std::min(written, begin_ + deferred_before_))};
+  const bool counts_slots = recorder_->stats_->slots().enabled();
+  if (!counts_slots && !recorder_->ReachesThreshold(size)) [[likely]]
+    return;
+  size.request_bytes = RequestBytes(call_.args);
   if (recorder_->ReachesThreshold(size)) {
     recorder_->on_slow_(call_.command, batch_.session(), call_.args, size);
   }
-  if (recorder_->stats_->slots().enabled()) [[unlikely]]
-    CountForSlot(size);
+  if (counts_slots) CountForSlot(size);
 }
 
 void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {

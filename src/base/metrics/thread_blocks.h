@@ -38,7 +38,7 @@ class ThreadBlocks {
     // thread_local costs a function call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
-      held = {id_, Lease::OfThread().Take(shared_)};
+      held = {id_, TakeBlock()};
     return *held.block;
   }
 
@@ -90,6 +90,9 @@ class ThreadBlocks {
       return block;
     }
   };
+
+  // Kept out of line, so that Local is small enough to be inlined.
+  [[gnu::noinline]] Block* TakeBlock() { return Lease::OfThread().Take(shared_); }
 
   static uint64_t NextId() {
     static std::atomic<uint64_t> next{1};

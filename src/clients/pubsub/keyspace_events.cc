@@ -65,7 +65,7 @@ void KeyspaceEvents::OnPublished(bool sharded, std::string_view channel, std::st
 
 void KeyspaceEvents::OnRecordApplied() {
   feed_.EndRecord();
-  DeliverStaged();
+  if (!staged_.empty()) DeliverStaged();
 }
 
 void KeyspaceEvents::Stage(Staged message) {

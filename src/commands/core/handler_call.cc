@@ -113,11 +113,11 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   const bool notes_effects =
       watch != nullptr && (command.spec->group == Group::kSet || command.Is(kInternal));
   std::vector<std::vector<std::string>> effects;
-  keyspace::CommandCall scope(keyspace, index, call.access,
-                              {.command = command.full_name,
-                               .client_id = call.client_id,
-                               .args = call.args,
-                               .effects = notes_effects ? &effects : nullptr});
+  keyspace::Cause cause{.command = command.full_name,
+                        .client_id = call.client_id,
+                        .args = call.args,
+                        .effects = notes_effects ? &effects : nullptr};
+  keyspace::CommandCall scope(keyspace, index, call.access, &cause);
   if (watch != nullptr) [[unlikely]]
     watch->BeginWrite(scope.db());
   run(scope.db());
