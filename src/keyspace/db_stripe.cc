@@ -271,9 +271,10 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
     tables_[slot].ForEachLeaf(from, [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
       for (size_t i = 0; i < leaf.count(); ++i) __builtin_prefetch(leaf.at(i));
-      const size_t first = random.Below(leaf.count());
+      size_t at = random.Below(leaf.count());
       for (size_t i = 0; i < leaf.count() && count > 0; ++i) {
-        const Object& object = *leaf.at((first + i) % leaf.count());
+        const Object& object = *leaf.at(at);
+        if (++at == leaf.count()) at = 0;
         if (expiring && !object.has_expiry()) continue;
         visit(object);
         --count;

@@ -67,7 +67,10 @@ namespace {
 // A sample of eviction candidates consists of many draws. Each draw takes about one leaf of keys
 // from the table of one stripe. The sample must span many stripes, because a hash tag may put all
 // cold keys into one.
-constexpr size_t kVictimsPerSample = 64;
+constexpr uint64_t kVictimsPerSampleMin = 16;
+constexpr uint64_t kVictimsPerSampleMax = 64;
+// A sample is sized as if each victim freed this many bytes. Larger values pay for a better choice.
+constexpr uint64_t kBytesPerVictim = 256;
 constexpr size_t kKeysPerDraw = 32;
 constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
 constexpr size_t kSampleBytesMax = 256 << 10;
@@ -188,7 +191,7 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
   std::vector<Candidate> sample;
   sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
-  std::string names;
+  std::string& names = names_;
   for (int draw = 0;
        draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
        ++draw) {
@@ -205,7 +208,6 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
           names.append(object.key());
         });
   }
-  names_ = std::move(names);
   return sample;
 }
 
@@ -221,16 +223,19 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
   const auto one_in =
       static_cast<size_t>(ranks ? keyspace_->Get(&KeyspaceOptions::maxmemory_samples) : 1);
   const std::string chosen_at = std::to_string(node_->applied_index());
-  std::vector<Candidate> sample = Sample(policy, totals, one_in * kVictimsPerSample);
-  std::ranges::sort(sample, std::greater(), &Candidate::score);
+  const uint64_t victims =
+      std::clamp(bytes_max / kBytesPerVictim, kVictimsPerSampleMin, kVictimsPerSampleMax);
+  std::vector<Candidate> sample = Sample(policy, totals, one_in * victims);
+  std::ranges::make_heap(sample, {}, &Candidate::score);
 
   std::map<int, Record> by_db;
   uint64_t bytes = 0;
   {
     MutexLock lock(chosen_mu_);
     size_t left = (sample.size() + one_in - 1) / one_in;
-    for (const Candidate& victim : sample) {
-      if (left == 0 || bytes >= bytes_max) break;
+    for (; !sample.empty() && left != 0 && bytes < bytes_max; sample.pop_back()) {
+      std::ranges::pop_heap(sample, {}, &Candidate::score);
+      const Candidate& victim = sample.back();
       const std::string_view key(names_.data() + victim.name_begin, victim.name_size);
       const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
       if (!chosen_.insert(hash).second) continue;
@@ -243,6 +248,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       --left;
     }
   }
+  ClearBounded(&names_);
   budget_->Freeing(bytes);
   for (auto& [db, record] : by_db) {
     auto done = [this, on_reply, hashes = std::move(record.hashes),

@@ -141,7 +141,7 @@ class Evictor {
 
   Mutex mu_;
   Random random_ KIWI_GUARDED_BY(mu_);
-  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the last sample.
+  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the current sample.
   Mutex chosen_mu_;
   // Hashes of the keys whose eviction is in flight. A key is not chosen again while it is listed
   // here, so its memory is not counted as free twice.
