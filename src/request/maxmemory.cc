@@ -53,6 +53,11 @@ uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t ta
   return used > allowed ? used - allowed : 0;
 }
 
+uint64_t MemoryBudget::Spare(uint64_t limit) const {
+  if (spare_limit_.load(std::memory_order_acquire) != limit) return 0;
+  return static_cast<uint64_t>(std::max<int64_t>(spare_.load(std::memory_order_relaxed), 0));
+}
+
 void MemoryBudget::Measure(uint64_t limit) {
   const uint64_t used = keyspace_->memory_bytes() + taken_.load(std::memory_order_relaxed);
   const uint64_t free = used < limit ? limit - used : 0;
@@ -133,7 +138,8 @@ bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 
 
 bool Evictor::NearLimit() const {
   const uint64_t bytes = limit();
-  return enabled() && budget_->Missing(bytes - Headroom(bytes) / 2, 0) != 0;
+  return enabled() && budget_->Spare(bytes) <= Headroom(bytes) &&
+         budget_->Missing(bytes - Headroom(bytes) / 2, 0) != 0;
 }
 
 Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {

@@ -60,6 +60,8 @@ class MemoryBudget {
   // memory. Call Freed with the same number once the evictions are applied or have failed.
   void Freeing(uint64_t bytes) { freeing_.fetch_add(bytes, std::memory_order_relaxed); }
   void Freed(uint64_t bytes) { freeing_.fetch_sub(bytes, std::memory_order_relaxed); }
+  // Returns a conservative estimate of the free memory, which is much cheaper than Missing.
+  uint64_t Spare(uint64_t limit) const;
   // Records how much memory is free. Call this several times a second, so that Take need not sum up
   // the keyspace's memory while usage is far below the limit.
   void Measure(uint64_t limit);
