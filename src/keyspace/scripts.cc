@@ -51,10 +51,11 @@ struct LibraryImage {
 
 }  // namespace
 
-StoredProgram::StoredProgram(std::string_view t)
+StoredProgram::StoredProgram(std::string_view t, std::shared_ptr<ProgramHabits> shared)
     : id(NextProgramId()),
       text(t),
-      mentions_publish(AsciiLower(t).find("publish") != std::string::npos) {}
+      mentions_publish(AsciiLower(t).find("publish") != std::string::npos),
+      habits(shared != nullptr ? std::move(shared) : std::make_shared<ProgramHabits>()) {}
 
 // --- scripts ---
 
@@ -103,6 +104,7 @@ void ScriptStore::ClearScripts() {
   for (const auto& [sha, entry] : scripts_) Erase(entry);
   scripts_.clear();
   seen_once_.clear();
+  shapes_.clear();
   remembered_ = 0;
   remembered_bytes_ = 0;
 }
@@ -119,6 +121,13 @@ void ScriptStore::Remember(const ScriptRef& script) {
 size_t ScriptStore::script_count() const {
   ReaderLock lock(mu_);
   return scripts_.size();
+}
+
+std::shared_ptr<ProgramHabits> ScriptStore::HabitsOfShape(uint64_t shape) {
+  WriterLock lock(mu_);
+  if (const auto found = shapes_.find(shape); found != shapes_.end()) return found->second;
+  if (shapes_.size() == kShapesMax) shapes_.clear();
+  return shapes_[shape] = std::make_shared<ProgramHabits>();
 }
 
 ScriptRef ScriptStore::Add(const ScriptRef& script) {

@@ -16,6 +16,7 @@
 #include <string_view>
 #include <tuple>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/hash.h"
@@ -36,16 +37,18 @@ struct ProgramHabits {
 };
 
 struct StoredProgram {
-  explicit StoredProgram(std::string_view t);
+  // Creates new habits if `shared` is null.
+  explicit StoredProgram(std::string_view t, std::shared_ptr<ProgramHabits> shared = nullptr);
   const uint64_t id;  // unique for this text within the process
   const std::string text;
-  const bool mentions_publish;  // The text contains "publish", in any case.
-  mutable ProgramHabits habits;
+  const bool mentions_publish;                  // The text contains "publish", in any case.
+  const std::shared_ptr<ProgramHabits> habits;  // Never null.
 };
 
 struct StoredScript : StoredProgram {
-  StoredScript(std::string_view t, std::string_view s, uint32_t f)
-      : StoredProgram(t), sha(s), flags(f) {}
+  StoredScript(std::string_view t, std::string_view s, uint32_t f,
+               std::shared_ptr<ProgramHabits> shared = nullptr)
+      : StoredProgram(t, std::move(shared)), sha(s), flags(f) {}
   const std::string sha;  // 40 hex digits, lower case
   const uint32_t flags;   // lua::ScriptFlag
 };
@@ -82,6 +85,9 @@ class ScriptStore {
   // Adds a script to this node's unreplicated cache, unless it is already stored.
   void Remember(const ScriptRef& script);
   size_t script_count() const;
+  // Returns the habits that the scripts of one shape share, such as those that differ only in the
+  // values that a client has put into their text.
+  std::shared_ptr<ProgramHabits> HabitsOfShape(uint64_t shape);
 
   struct FoundFunction {
     LibraryRef library;  // null if not found
@@ -125,6 +131,7 @@ class ScriptStore {
   static constexpr size_t kRememberedMax = 10'000;
   static constexpr size_t kRememberedBytesMax = 64 << 20;
   static constexpr size_t kSeenOnceMax = 256;
+  static constexpr size_t kShapesMax = 1024;
 
   struct Entry {
     ScriptRef script;
@@ -145,6 +152,7 @@ class ScriptStore {
   // The scripts, by the hash of their text.
   std::unordered_map<uint64_t, const Entry*> by_text_ KIWI_GUARDED_BY(mu_);
   std::deque<std::string> seen_once_ KIWI_GUARDED_BY(mu_);
+  std::unordered_map<uint64_t, std::shared_ptr<ProgramHabits>> shapes_ KIWI_GUARDED_BY(mu_);
   std::atomic<uint64_t> bytes_{0};
   size_t remembered_ KIWI_GUARDED_BY(mu_) = 0;
   size_t remembered_bytes_ KIWI_GUARDED_BY(mu_) = 0;

@@ -31,7 +31,7 @@ bool AllowsWrites(const commands::Command& command, const ScriptTarget& target) 
 uint64_t ExtraBytes(const ScriptTarget& target) {
   return target.program == nullptr
              ? commands::kUnknownGrowth
-             : target.program->habits.extra_bytes.load(std::memory_order_relaxed);
+             : target.program->habits->extra_bytes.load(std::memory_order_relaxed);
 }
 
 // Returns true if the target declares flags and no-writes is not among them. Only functions and
@@ -62,7 +62,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
   if (!may_write && batch.has_pending_writes()) return Attach(batch, request, target);
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
-  if (may_write && target.program->habits.writes.load(std::memory_order_relaxed) &&
+  if (may_write && target.program->habits->writes.load(std::memory_order_relaxed) &&
       admission_->WriteError(request).empty()) {
     return Log(batch, request, target);
   }
@@ -74,14 +74,14 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
   if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
-  target.program->habits.writes.store(true, std::memory_order_relaxed);
+  target.program->habits->writes.store(true, std::memory_order_relaxed);
   return Log(batch, request, target);
 }
 
 // Lets the applier run a read-only script after the pass's pending writes. Ends the pass instead if
 // the script's last call was slow, or this one may be.
 Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& target) {
-  if (target.program == nullptr || target.program->habits.slow.load(std::memory_order_relaxed) ||
+  if (target.program == nullptr || target.program->habits->slow.load(std::memory_order_relaxed) ||
       !reads_->WritesStaySmall(batch) || ++batch.pass.attached_reads > kAttachedReadsMax) {
     return Step::kEndPass;
   }
@@ -143,7 +143,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
   const MayBlock may_block = ThreadMayBlock();
   keyspace::StripeSet stripes = commands::NamedStripes(call.args);
   if (target.program != nullptr) {
-    const keyspace::ProgramHabits& habits = target.program->habits;
+    const keyspace::ProgramHabits& habits = *target.program->habits;
     if (may_block == MayBlock::kNo && habits.slow.load(std::memory_order_relaxed))
       return batch.MoveToWorker();
     if (habits.other_keys.load(std::memory_order_relaxed)) stripes.AddAll();
@@ -188,7 +188,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       case ScriptRun::End::kSlow:
         return batch.MoveToWorker();
       case ScriptRun::End::kOtherKeys:
-        target.program->habits.other_keys.store(true, std::memory_order_relaxed);
+        target.program->habits->other_keys.store(true, std::memory_order_relaxed);
         stripes.AddAll();
     }
   }
@@ -241,7 +241,7 @@ std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args a
   request.logged_args = std::move(logged);
   memory_->Expect(batch, ExtraBytes(target));
   if (target.program != nullptr)
-    batch.pass.slow |= target.program->habits.slow.load(std::memory_order_relaxed);
+    batch.pass.slow |= target.program->habits->slow.load(std::memory_order_relaxed);
   return std::nullopt;
 }
 

@@ -1,6 +1,7 @@
 #include "commands/scripting/script_call.h"
 
 #include <algorithm>
+#include <memory>
 #include <optional>
 #include <utility>
 
@@ -9,6 +10,7 @@
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/text.h"
+#include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/session_view.h"
@@ -127,6 +129,35 @@ ScriptTarget FunctionTarget(std::string_view name, const ScriptStore& scripts) {
           .replicated = true};
 }
 
+// Returns the length of the string literal at the start of `text`, with its delimiters, or 0 if
+// there is none. An unclosed quote, as in a comment, ends with its line.
+size_t LiteralLength(std::string_view text) {
+  if (text.starts_with("[[")) return std::min(text.find("]]"), text.size() - 2) + 2;
+  const char quote = text.front();
+  if (quote != '\'' && quote != '"') return 0;
+  size_t end = 1;
+  while (end < text.size() && text[end] != quote && text[end] != '\n')
+    end += text[end] == '\\' ? 2 : 1;
+  return std::min(end + 1, text.size());
+}
+
+// Returns a hash of the script without its numbers and strings, except for strings that name
+// commands. Scripts that a program generates from one template get the same result.
+uint64_t ShapeOf(std::string_view text) {
+  std::string shape;
+  while (!text.empty()) {
+    const size_t length = LiteralLength(text);
+    if (length == 0) {
+      if (text.front() < '0' || text.front() > '9') shape += text.front();
+    } else if (length > 2 &&
+               CommandTable::Get().FindByName(text.substr(1, length - 2)) != nullptr) {
+      shape += text.substr(0, length);
+    }
+    text.remove_prefix(std::max<size_t>(length, 1));
+  }
+  return Checksum64(shape);
+}
+
 ScriptTarget TextTarget(std::string_view text, ScriptStore& scripts) {
   ScriptStore::Found found = scripts.FindText(text);
   if (found.script != nullptr) return Target(std::move(found.script), found.replicated);
@@ -134,7 +165,11 @@ ScriptTarget TextTarget(std::string_view text, ScriptStore& scripts) {
   if (std::string error = lua::ParseScriptHead(text, &flags); !error.empty()) {
     return {.error = std::move(error)};
   }
-  return Target(std::make_shared<keyspace::StoredScript>(text, Sha1Hex(text), flags), false);
+  // A long text takes long to compile, so it must not inherit the habit of being quick.
+  auto habits = text.size() <= kSmallValueBytes ? scripts.HabitsOfShape(ShapeOf(text)) : nullptr;
+  return Target(
+      std::make_shared<keyspace::StoredScript>(text, Sha1Hex(text), flags, std::move(habits)),
+      false);
 }
 
 ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
@@ -237,7 +272,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const int64_t limit = budget.work_left();
   const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
   const size_t begin = ctx.reply.buffer().size();
-  const GrowthMeter meter(ctx, &target.program->habits);
+  const GrowthMeter meter(ctx, target.program->habits.get());
   const lua::Program program{.id = target.program->id,
                              .text = target.program->text,
                              .library = target.script == nullptr,
@@ -261,7 +296,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
     ctx.keyspace.scripts().Remember(target.script);
   }
   if (result.stop != lua::Stop::kAbandoned) {
-    target.program->habits.slow.store(result.work > kQuickScriptWork, std::memory_order_relaxed);
+    target.program->habits->slow.store(result.work > kQuickScriptWork, std::memory_order_relaxed);
   }
   return result.stop == lua::Stop::kBudget && work < limit;
 }

@@ -182,6 +182,19 @@ def test_a_read_of_a_value_that_its_pipeline_makes_large_is_not_left_to_the_appl
     assert min(commits(2, ("RENAME", "from", "to")) for _ in range(5)) == 1
 
 
+@pytest.mark.parametrize("options", [{}, {"maxmemory": "100mb"}])
+def test_scripts_from_one_template_share_the_commits_of_their_pipeline(start_node, options):
+    client = start_node(options).client()
+
+    def call(command, i):
+        return "EVAL", f"return redis.call('{command}', KEYS[1], 'it\\'s {chr(97 + i % 26)}' .. {i})", 1, "k"
+
+    client.pipeline([call("RPUSH", 0), call("RPUSH", 1)])
+    replies, commits = commits_of(client, [call("RPUSH", i) for i in range(2, 102)])
+    assert replies == list(range(3, 103)) and commits <= 50
+    assert client.command(*call("INFO", 0)) == b"", "another command makes another template, which is not logged"
+
+
 def test_a_script_sees_the_function_that_its_pipeline_has_loaded(client):
     ok(client.command("FUNCTION", "LOAD", LIBRARY))
     call = ("FCALL", "run_read_only", 1, "k", "INCR", "k")
