@@ -8,6 +8,7 @@
 
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -47,7 +48,7 @@ class Blob::Borrowed final : public Blob {
     pins_.store(1, std::memory_order_relaxed);
   }
   ~Borrowed() override { data_ = nullptr; }
-  size_t Defrag(size_t /*first*/, MoveBlock /*move*/) override { return 0; }
+  void Defrag(Mover& /*mover*/) override {}
 
  private:
   const std::shared_ptr<const void> owner_;
@@ -114,10 +115,7 @@ Body* Blob::Clone(int home) const {
   return clone;
 }
 
-size_t Blob::Defrag(size_t /*first*/, MoveBlock move) {
-  if (data_ != nullptr) data_ = static_cast<char*>(move(data_, capacity_));
-  return 0;
-}
+void Blob::Defrag(Mover& mover) { mover.Block(data_, capacity_); }
 
 Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> valid) {
   uint64_t size = 0;

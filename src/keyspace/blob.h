@@ -50,7 +50,7 @@ class Blob : public PiecedBody {
   size_t memory_bytes() const override;
   size_t allocation_count() const override { return 1; }
   Body* Clone(int home) const override;
-  size_t Defrag(size_t first, MoveBlock move) override;
+  void Defrag(Mover& mover) override;
   void Save(ValueSink& out) const override { out.AppendString(bytes()); }
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
   // Returns null if the input is malformed or `valid` rejects the bytes.

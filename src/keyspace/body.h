@@ -14,10 +14,7 @@ namespace kiwi::keyspace {
 
 class FieldExpiries;
 class Keyspace;
-
-// Defragmentation callback. Returns `block` if it can stay; otherwise copies it, frees it and
-// returns the copy.
-using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
+class Mover;
 
 // A point-in-time image of a value.
 class ValueImage {
@@ -55,10 +52,9 @@ class Body {
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
-  // Calls `move` on a few dozen of the body's heap blocks, starting at element `first`. Returns the
-  // element to continue from, or 0 at the end. The caller must hold the stripe lock exclusively,
-  // and there must be no other reference to the body.
-  virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
+  // Presents the body's heap blocks to `mover` (mover.h). The caller must hold the stripe lock
+  // exclusively, and there must be no other reference to the body. May change memory_bytes().
+  virtual void Defrag(Mover& /*mover*/) {}
 
   // Looking up an element takes several dependent cache misses, so call Prefetch once for each step
   // in [0, kPrefetchSteps). Each step loads the memory that the next one reads, and the last loads

@@ -1,45 +1,66 @@
 #include "keyspace/defrag_cursor.h"
 
+#include <utility>
+
+#include "keyspace/body.h"
 #include "keyspace/impl.h"
 
 namespace kiwi::keyspace {
 
-bool DefragCursor::WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left) {
-  const auto counted = [&](void* block, size_t size) {
-    --*left;
-    return move(block, size);
-  };
-  while (object_ < leaf.count()) {
-    if (*left <= 0) return false;
-    auto* const object =
-        static_cast<Object*>(counted(leaf.at(object_), leaf.at(object_)->node_bytes()));
+namespace {
+
+// A body cannot move by itself, so a small one is replaced by a clone. The header of a larger body
+// is too small a share of it to matter.
+void DefragHeader(Object& object, Mover& mover) {
+  constexpr size_t kClonedBytesMax = 32 << 10;
+  Body* const body = object.body();
+  if (body->memory_bytes() > kClonedBytesMax || !mover.Wants(body)) return;
+  const BodyRef old(body);
+  mover.Spend(body->allocation_count());
+  object.set_body(body->Clone(body->home()));
+}
+
+}  // namespace
+
+bool DefragCursor::WalkLeaf(DbStripe& keys, Leaf& leaf, Mover& mover) {
+  for (; object_ < leaf.count(); ++object_) {
+    if (mover.spent()) return false;
+    Object* object = leaf.at(object_);
+    mover.Block(object, object->node_bytes());
     leaf.set(object_, object);
-    Body* const body = object->body();
-    element_ = body == nullptr || body->shared() ? 0 : body->Defrag(element_, counted);
-    if (element_ == 0) ++object_;
+    const size_t part = std::exchange(part_, 0);
+    if (!object->has_body() || object->body()->shared()) continue;
+    const auto before = static_cast<int64_t>(object->memory_bytes());
+    if (part == 0) DefragHeader(*object, mover);
+    mover.BeginValue(part);
+    object->body()->Defrag(mover);
+    keys.AddBytes(static_cast<uint16_t>(slot_),
+                  static_cast<int64_t>(object->memory_bytes()) - before);
+    part_ = mover.next_part();
+    if (part_ != 0) return false;
   }
-  object_ = element_ = 0;
+  object_ = part_ = 0;
   return true;
 }
 
-bool DefragCursor::Step(Keyspace& keyspace, MoveBlock move) {
-  constexpr int kBlocksPerStep = 256;
+bool DefragCursor::Step(Keyspace& keyspace, IsSparse is_sparse) {
+  constexpr size_t kBlocksPerStep = 256;
   const int stripe = slot_ / kSlotsPerStripe;
   const StripeLock lock(keyspace, StripeSet::OfSlot(slot_), LockMode::kExclusive, MayBlock::kNo);
   if (!lock.held()) return true;
   DbStripe* const keys =
       db_ < keyspace.databases() ? keyspace.impl().FindStripe(db_, stripe) : nullptr;
-  int64_t left = kBlocksPerStep;
+  Mover mover(is_sparse, kBlocksPerStep);
   for (; slot_ / kSlotsPerStripe == stripe; ++slot_, hash_ = 0) {
     if (keys == nullptr) continue;
     bool whole = true;
-    keys->table(static_cast<uint16_t>(slot_))
-        .ForEachLeaf(hash_, [&](uint64_t first_hash, Leaf& leaf) {
-          hash_ = first_hash;
-          if (left <= 0) return whole = false;
-          --left;
-          return whole = WalkLeaf(leaf, move, &left);
-        });
+    SlotTable& table = keys->table(static_cast<uint16_t>(slot_));
+    table.ForEachLeaf(hash_, [&](uint64_t first_hash, Leaf& leaf) {
+      hash_ = first_hash;
+      whole = !mover.spent() && WalkLeaf(*keys, leaf, mover);
+      if (whole) table.Defrag(first_hash, mover);
+      return whole;
+    });
     if (!whole) return true;
   }
   if (slot_ < kSlotCount) return true;

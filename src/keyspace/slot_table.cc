@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "keyspace/body.h"
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 
 #if defined(__SSE2__)
 #include <emmintrin.h>
@@ -293,6 +294,12 @@ bool SlotTable::Install(uint64_t first_hash, Leaf* leaf) {
   Point(first_hash, leaf->depth(), leaf);
   count_ += static_cast<uint32_t>(leaf->count());
   return true;
+}
+
+void SlotTable::Defrag(uint64_t first_hash, Mover& mover) {
+  if (first_hash == 0 && depth_ > 0) mover.Block(directory_, directory_bytes());
+  Leaf* const leaf = LeafFor(first_hash);
+  if (mover.Wants(leaf)) Resized(first_hash, leaf, leaf->capacity());
 }
 
 size_t SlotTable::directory_bytes() const {

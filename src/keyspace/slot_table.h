@@ -19,6 +19,8 @@
 
 namespace kiwi::keyspace {
 
+class Mover;
+
 // --- leaves ---
 //
 // A leaf holds up to 32 objects whose hashes share their top `depth` bits. A lookup compares 8-bit
@@ -164,6 +166,9 @@ class SlotTable {
   // Installs a leaf that was loaded from a checkpoint, growing the directory as needed. Returns
   // false if its hash range overlaps another leaf's.
   bool Install(uint64_t first_hash, Leaf* leaf);
+  // Lets `mover` move the leaf that starts at `first_hash`, and the directory with the first leaf.
+  // ForEachLeaf's callback may call this for its own leaf, and must not use that leaf afterwards.
+  void Defrag(uint64_t first_hash, Mover& mover);
 
   size_t directory_bytes() const;
 

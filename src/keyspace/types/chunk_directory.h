@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 
 namespace kiwi::keyspace {
 
@@ -90,6 +91,8 @@ class ChunkDirectory {
   // Cuts off all chunks from `place` on and returns them.
   ChunkDirectory Cut(const Place& place);
   void Append(ChunkDirectory tail);
+  // Presents each unshared group to `mover` as one part.
+  void Defrag(Mover& mover);
 
  private:
   struct Slot {
@@ -139,6 +142,7 @@ class ChunkDirectory {
       --size_;
     }
     void Truncate(size_t size) { size_ = static_cast<uint32_t>(size); }
+    void Defrag(Mover& mover) { mover.Block(entries_, capacity_ * sizeof(Entry)); }
     void Swap(Entries& other) {
       std::swap(entries_, other.entries_);
       std::swap(size_, other.size_);
@@ -449,6 +453,21 @@ void ChunkDirectory<Chunk>::Append(ChunkDirectory tail) {
   size_ += tail.size_;
   bytes_ += tail.bytes_;
   if (seam > 0) Join(seam - 1);
+}
+
+template <typename Chunk>
+void ChunkDirectory<Chunk>::Defrag(Mover& mover) {
+  mover.Parts(groups_.size(), [&](size_t index) {
+    if (index == 0) groups_.Defrag(mover);
+    Group*& group = groups_[index].group;
+    if (group->refs.load(std::memory_order_acquire) != 1) return;
+    mover.Block(group, GroupBytes(group->size));
+    for (size_t i = 0; i < group->size; ++i) {
+      Chunk*& chunk = group->slots()[i].chunk;
+      if (chunk->refs.load(std::memory_order_acquire) == 1)
+        mover.Block(chunk, chunk->memory_bytes());
+    }
+  });
 }
 
 }  // namespace kiwi::keyspace

@@ -5,6 +5,8 @@
 #include <cstdint>
 #include <utility>
 
+#include "keyspace/mover.h"
+
 namespace kiwi::keyspace {
 
 // Thread safety is as for std::shared_ptr: different threads may use different Cow objects that
@@ -32,6 +34,16 @@ class Cow {
   T& Own() {
     if (node_->refs.load(std::memory_order_acquire) != 1) *this = Cow(T(node_->value));
     return node_->value;
+  }
+  // Returns the value for modification, or null if it is shared.
+  T* Unshared() {
+    return node_->refs.load(std::memory_order_acquire) == 1 ? &node_->value : nullptr;
+  }
+  // Moves the value's own block if `mover` wants that. Returns Unshared().
+  T* Defrag(Mover& mover) {
+    if (Unshared() == nullptr) return nullptr;
+    if (mover.Wants(node_)) *this = Cow(std::move(node_->value));
+    return &node_->value;
   }
 
   static constexpr size_t kNodeBytes = sizeof(T) + alignof(T);

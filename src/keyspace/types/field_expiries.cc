@@ -29,6 +29,15 @@ void FieldExpiries::ResizeFew(size_t size) {
   if (size != 0) few_->position = static_cast<uint32_t>(size);
 }
 
+void FieldExpiries::Defrag(Mover& mover) {
+  if (many_) {
+    many_->by_position.Defrag(mover);
+    many_->by_time.Defrag(mover);
+  } else if (few_ != nullptr) {
+    mover.Parts(1, [&](size_t) { mover.Block(few_, (few().size() + 1) * sizeof(Entry)); });
+  }
+}
+
 uint64_t FieldExpiries::sum_ms() const {
   uint64_t sum = many_ ? many_->sum_ms : 0;
   for (const Entry& entry : few()) sum += static_cast<uint64_t>(entry.at_ms);

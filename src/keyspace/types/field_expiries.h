@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "keyspace/mover.h"
 #include "keyspace/object.h"
 #include "keyspace/types/sorted_chunks.h"
 #include "keyspace/value_stream.h"
@@ -47,6 +48,7 @@ class FieldExpiries {
 
   // Sets the field's expiry time, which must not be negative. kNoExpiry removes it.
   void Set(size_t position, int64_t at_ms);
+  void Defrag(Mover& mover);
 
   void Save(ValueSink& out) const;
   // Loads the output of Save into this object, which must be empty. `fields` is the number of

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -186,6 +187,15 @@ void FieldIndex::Erase(uint32_t hash, uint32_t position) {
 
 void FieldIndex::Move(uint32_t hash, uint32_t from, uint32_t to) {
   PlaceOf(hash, from)->position_plus_1 = to + 1;
+}
+
+void FieldIndex::Defrag(Mover& mover) {
+  mover.Parts(directory_.size(), [&](size_t i) {
+    if (i == 0) mover.Buffer(directory_);
+    const auto hash = static_cast<uint32_t>(uint64_t{i} << (32 - depth_));
+    const bool seen = i > 0 && directory_[i] == directory_[i - 1];
+    if (!seen && mover.Wants(directory_[i])) Resize(hash, directory_[i]->bytes());
+  });
 }
 
 }  // namespace kiwi::keyspace

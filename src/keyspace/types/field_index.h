@@ -12,6 +12,8 @@
 
 namespace kiwi::keyspace {
 
+class Mover;
+
 // Returns the hash under which a field or a member is indexed.
 uint32_t HashOfElement(std::string_view element, uint64_t seed);
 
@@ -59,6 +61,7 @@ class FieldIndex {
   void Erase(uint32_t hash, uint32_t position);
   // Records that the field with this hash has moved from position `from` to position `to`.
   void Move(uint32_t hash, uint32_t from, uint32_t to);
+  void Defrag(Mover& mover);
 
   size_t memory_bytes() const { return segment_bytes_ + directory_.capacity() * sizeof(Segment*); }
 

@@ -4,9 +4,11 @@
 #include <cstdlib>
 #include <cstring>
 #include <new>
+#include <span>
 
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 #include "keyspace/types/hash_value.h"
 
 namespace kiwi::keyspace {
@@ -184,13 +186,17 @@ size_t HashTable::memory_bytes() const {
          expiries_.memory_bytes();
 }
 
-size_t HashTable::Defrag(size_t first, MoveBlock move) {
-  const size_t end = std::min(size(), first + kPieceFields);
-  for (size_t i = first; i < end; ++i) {
-    FieldNode*& node = NodeAt(i);
-    if (!node->shared()) node = static_cast<FieldNode*>(move(node, node->memory_bytes()));
-  }
-  return end == size() ? 0 : end;
+void HashTable::Defrag(Mover& mover) {
+  mover.Parts(piece_count(), [&](size_t piece) {
+    if (piece == 0) mover.Block(chunks_, chunks_capacity_ * sizeof(Chunk));
+    const size_t count = std::min(size() - piece * kPieceFields, kPieceFields);
+    mover.Block(chunks_[piece], count * sizeof(FieldNode*));
+    for (FieldNode*& node : std::span(chunks_[piece], count)) {
+      if (!node->shared()) mover.Block(node, node->memory_bytes());
+    }
+  });
+  if (index_ != nullptr) index_->Defrag(mover);
+  expiries_.Defrag(mover);
 }
 
 std::unique_ptr<PieceImage> HashTable::Freeze(size_t piece) const {

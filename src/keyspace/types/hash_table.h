@@ -102,7 +102,7 @@ class HashTable final : public PiecedBody {
   size_t memory_bytes() const override;
   size_t allocation_count() const override { return size_; }
   Body* Clone(int home) const override;
-  size_t Defrag(size_t first, MoveBlock move) override;
+  void Defrag(Mover& mover) override;
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
   // Returns null if the input is malformed.

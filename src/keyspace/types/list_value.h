@@ -170,6 +170,7 @@ class LargeList final : public Body {
   }
   size_t allocation_count() const override { return chunks_.chunk_count(); }
   Body* Clone(int home) const override { return new LargeList(home, chunks_); }
+  void Defrag(Mover& mover) override { chunks_.Defrag(mover); }
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
   // Returns null if the input is malformed.

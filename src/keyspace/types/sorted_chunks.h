@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 #include "keyspace/types/cow.h"
 
 namespace kiwi::keyspace {
@@ -160,6 +161,33 @@ class SortedChunks {
     }
     Shrink();
     return taken;
+  }
+
+  // Presents each unshared chunk to `mover` as one part. defrag(T&) moves an element's own blocks.
+  template <typename DefragElement>
+  void Defrag(Mover& mover, DefragElement defrag) {
+    mover.Parts(chunks_.size(), [&](size_t i) {
+      if (i == 0) {
+        mover.Buffer(chunks_);
+        mover.Buffer(index_);
+      }
+      std::vector<T>* const items = chunks_[i].Defrag(mover);
+      if (items == nullptr) return;
+      mover.Buffer(*items);
+      for (T& item : *items) defrag(item);
+      UpdateIndex(i);
+    });
+  }
+  void Defrag(Mover& mover) {
+    Defrag(mover, [](const T&) {});
+  }
+  // Visits the elements of the chunks that no copy shares. `visit` must not change their keys.
+  template <typename Visit>
+  void ForEachUnshared(Visit visit) {
+    for (Cow<std::vector<T>>& chunk : chunks_) {
+      if (chunk.Unshared() == nullptr) continue;
+      for (T& item : *chunk.Unshared()) visit(item);
+    }
   }
 
   // Estimates the memory of the chunks as if they had been filled in order. It excludes any memory

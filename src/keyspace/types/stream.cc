@@ -323,6 +323,20 @@ StreamProducers& Stream::ChangeProducers(StreamProducers::Limits limits) {
 
 // --- saving ---
 
+void Stream::Defrag(Mover& mover) {
+  leaves_.Defrag(mover, [&](Cow<StreamLeaf>& leaf) {
+    StreamLeaf* const own = leaf.Defrag(mover);
+    if (own == nullptr) return;
+    leaf_bytes_ -= BytesOf(*own);
+    own->Defrag(mover);
+    leaf_bytes_ += BytesOf(*own);
+  });
+  groups_.Defrag(mover, [&](Cow<StreamGroup>& group) { group.Defrag(mover); });
+  groups_.ForEachUnshared([&](Cow<StreamGroup>& group) {
+    if (StreamGroup* const own = group.Unshared()) own->Defrag(mover);
+  });
+}
+
 void Stream::Save(ValueSink& out) const {
   last_id.Save(out);
   max_deleted_id.Save(out);

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "keyspace/mover.h"
 #include "keyspace/settings.h"
 #include "keyspace/types/cow.h"
 #include "keyspace/types/sorted_chunks.h"
@@ -153,6 +154,7 @@ class Stream : public StreamEntries {
     return StreamEntries::memory_bytes() + groups_.memory_bytes() + group_bytes_ +
            (producers_ ? (*producers_)->memory_bytes() : 0);
   }
+  void Defrag(Mover& mover);
   void Save(ValueSink& out) const;
   bool Load(ValueSource& in);  // Returns false if the input is malformed.
 

@@ -142,6 +142,17 @@ void StreamGroup::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
   FindRunStarts();
 }
 
+void StreamGroup::Defrag(Mover& mover) {
+  pending_.Defrag(mover);
+  released_.Defrag(mover);
+  run_starts_.Defrag(mover);
+  numbers_.Defrag(mover);
+  consumers_.Defrag(mover, [&](Cow<StreamConsumer>& consumer) { consumer.Defrag(mover); });
+  consumers_.ForEachUnshared([&](Cow<StreamConsumer>& consumer) {
+    if (StreamConsumer* const own = consumer.Unshared()) own->pending.Defrag(mover);
+  });
+}
+
 size_t StreamGroup::memory_bytes() const {
   return AllocationSize(Cow<StreamGroup>::kNodeBytes) + BytesOfCharacters(name) +
          pending_.memory_bytes() + released_.memory_bytes() + run_starts_.memory_bytes() +

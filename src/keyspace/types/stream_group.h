@@ -17,6 +17,7 @@
 #include <type_traits>
 
 #include "base/function_ref.h"
+#include "keyspace/mover.h"
 #include "keyspace/types/cow.h"
 #include "keyspace/types/sorted_chunks.h"
 #include "keyspace/types/stream_id.h"
@@ -108,6 +109,7 @@ class StreamGroup {
 
   // Applies `convert` to every timestamp.
   void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
+  void Defrag(Mover& mover);
 
   size_t memory_bytes() const;  // approximate
   void Save(ValueSink& out) const;

@@ -21,6 +21,7 @@
 #include <string_view>
 
 #include "base/function_ref.h"
+#include "keyspace/mover.h"
 #include "keyspace/types/stream_id.h"
 
 namespace kiwi::keyspace {
@@ -63,6 +64,7 @@ class StreamLeaf {
   // Fills the leaf from an untrusted block. Returns false if the block is malformed or does not
   // match the counts `live` and `deleted`.
   bool Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
+  void Defrag(Mover& mover) { mover.Buffer(block_); }
 
  private:
   friend class LeafReader;

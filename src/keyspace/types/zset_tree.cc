@@ -5,10 +5,12 @@
 #include <cstring>
 #include <new>
 #include <numeric>
+#include <span>
 #include <utility>
 
 #include "base/check.h"
 #include "keyspace/memory.h"
+#include "keyspace/mover.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -359,6 +361,21 @@ size_t ZsetTree::memory_bytes() const {
                                         members_.back()->memory_bytes();
   return AllocationSize(sizeof(ZsetTree)) + node_bytes_ + index_.memory_bytes() +
          order_.memory_bytes() + member_bytes + members_.capacity() * sizeof(NodeChunk*);
+}
+
+void ZsetTree::Defrag(Mover& mover) {
+  mover.Parts(members_.size(), [&](size_t index) {
+    if (index == 0) mover.Buffer(members_);
+    NodeChunk*& chunk = members_[index];
+    if (chunk->refs.load(std::memory_order_acquire) != 1) return;
+    mover.Block(chunk, chunk->memory_bytes());
+    for (const ScoredNode* const node : std::span(chunk->nodes(), chunk->size)) {
+      // SetScore replaces the node in both structures, and keeps its position.
+      if (!node->shared() && mover.Wants(node)) SetScore(node->item().member, node->item().score);
+    }
+  });
+  order_.Defrag(mover);
+  index_.Defrag(mover);
 }
 
 // --- copies ---

@@ -36,6 +36,8 @@ class ScoredNode {
   static ScoredNode* New(const ScoredMember& item, uint64_t hash_seed);
   void Ref() { refs_.fetch_add(1, std::memory_order_relaxed); }
   void Unref();
+  // Returns true if the node is in more chunks than the two of one set.
+  bool shared() const { return refs_.load(std::memory_order_acquire) > 2; }
   ScoredMember item() const { return {{bytes(), size_}, score_}; }
   size_t memory_bytes() const;
   uint32_t Hash(uint64_t seed) const {
@@ -128,6 +130,7 @@ class ZsetTree final : public Body {
   size_t memory_bytes() const override;
   size_t allocation_count() const override { return size_; }
   Body* Clone(int home) const override;
+  void Defrag(Mover& mover) override;
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
   // Returns null if the input is malformed.

@@ -73,11 +73,14 @@ void Defragmenter::Step() {
   const int64_t begin_ns = clock_.MonotonicNs();
   bool more = true;
   engine_.node().applier().TryBetweenEntries([&] {
-    more = cursor_.Step(engine_.keyspace(), [this](void* block, size_t size) {
-      void* const moved = MoveIfSparse(block, size);
-      if (moved != block) hits_.fetch_add(1, std::memory_order_relaxed);
-      return moved;
+    // The thread's cache would hand out the freed blocks of the sparse slabs again.
+    UseThreadCache(false);
+    more = cursor_.Step(engine_.keyspace(), [this](const void* block) {
+      const bool sparse = IsInSparseSlab(block);
+      if (sparse) hits_.fetch_add(1, std::memory_order_relaxed);
+      return sparse;
     });
+    UseThreadCache(true);
   });
   if (!more) EndWalk();
   budget_ns_ -= clock_.MonotonicNs() - begin_ns;
@@ -87,8 +90,8 @@ config::Rows DefragmenterRows(Defragmenter::Options& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Bool("storage.activedefrag", &o.enabled, "no", kRedis | kMutable,
-           "Moves keys and small values out of sparse pages, so that memory goes back to the "
-           "system after deletions."),
+           "Moves keys and values out of sparse pages, so that memory goes back to the system "
+           "after deletions."),
       Bytes("storage.active-defrag-ignore-bytes", &o.ignore_bytes, "100mb", 1, kUnbounded,
             kRedis | kMutable, "Minimum amount of fragmented memory at which activedefrag starts."),
       Int("storage.active-defrag-threshold-lower", &o.threshold_lower, "10", 0, 1000,

@@ -6,7 +6,6 @@
 
 #include <algorithm>
 #include <cstddef>
-#include <cstring>
 #include <fstream>
 #include <string>
 
@@ -17,8 +16,6 @@
 extern "C" {
 [[gnu::weak]] int mallctl(const char* name, void* old, size_t* old_length, void* fresh,
                           size_t fresh_length);
-[[gnu::weak]] void* mallocx(size_t size, int flags);
-[[gnu::weak]] void dallocx(void* block, int flags);
 [[gnu::weak]] void malloc_stats_print(void (*write)(void*, const char*), void* opaque,
                                       const char* options);
 }
@@ -56,26 +53,21 @@ AllocatorStats ReadAllocator() {
   return stats;
 }
 
-void* MoveIfSparse(void* block, size_t size) {
-  // MALLOCX_TCACHE_NONE: bypass the thread cache, which would reuse the freed blocks of the sparse
-  // slabs.
-  constexpr int kNoThreadCache = 1 << 8;
+bool IsInSparseSlab(const void* block) {
   struct {
     size_t free_regions;
     size_t regions;
     size_t bytes;
   } slab{};
   size_t length = sizeof(slab);
-  if (mallctl == nullptr ||
-      mallctl("experimental.utilization.batch_query", &slab, &length, static_cast<void*>(&block),
-              sizeof(block)) != 0 ||
-      slab.free_regions * 4 <= slab.regions)
-    return block;
-  void* const moved = mallocx(size, kNoThreadCache);
-  if (moved == nullptr) return block;
-  std::memcpy(moved, block, size);
-  dallocx(block, kNoThreadCache);
-  return moved;
+  return mallctl != nullptr &&
+         mallctl("experimental.utilization.batch_query", &slab, &length, static_cast<void*>(&block),
+                 sizeof(block)) == 0 &&
+         slab.free_regions * 4 > slab.regions;
+}
+
+void UseThreadCache(bool on) {
+  if (mallctl != nullptr) mallctl("thread.tcache.enabled", nullptr, nullptr, &on, sizeof(on));
 }
 
 void RestartAllocatorThreads() {

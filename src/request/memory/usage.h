@@ -1,7 +1,6 @@
 // Measures the memory of the process and of the machine.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -18,9 +17,10 @@ struct AllocatorStats {
 AllocatorStats ReadAllocator();
 // Returns the allocator's human-readable report, or an empty string if it has none.
 std::string ReadAllocatorReport();
-// Moves a malloc block to a new allocation if its jemalloc slab is less than three quarters full.
-// Returns the block's address, new or unchanged.
-void* MoveIfSparse(void* block, size_t size);
+// Returns true if the heap block's jemalloc slab is less than three quarters full.
+bool IsInSparseSlab(const void* block);
+// Turns the allocator's cache for the calling thread on or off.
+void UseThreadCache(bool on);
 // Restarts the allocator's background threads, which do not survive a fork.
 void RestartAllocatorThreads();
 

@@ -278,6 +278,7 @@ def test_activedefrag_rests_if_it_gains_nothing(start_node):
     client = waste_memory(start_node, "'ZADD', 'z', i, i .. text", "'ZREM', 'z', i .. text")
     if "jemalloc" not in info(client)["mem_allocator"]:
         pytest.skip("this allocator wastes nothing")
+    client.command("COPY", "z", "copy")  # Shared members cannot move.
     ok(client.command("CONFIG", "SET", "activedefrag", "yes"))
     running = []
     wait_until("it rests", lambda: time.sleep(0.1) or running.append(figure(client, "active_defrag_running"))
@@ -287,7 +288,10 @@ def test_activedefrag_rests_if_it_gains_nothing(start_node):
 
 @pytest.mark.parametrize("add, remove, size", [("'SET', i, text", "'DEL', i", 600),
                                                ("'SET', i, text", "'DEL', i", 1700),
-                                               ("'HSET', i % 7, i, text", "'HDEL', i % 7, i", 600)])
+                                               ("'HSET', i % 7, i, text", "'HDEL', i % 7, i", 600),
+                                               ("'ZADD', i % 7, i, i .. text", "'ZREM', i % 7, i .. text", 600),
+                                               ("'RPUSH', i % 10, text", "'DEL', i % 10", 2500),
+                                               ("'XADD', i, '1-1', 'f', text", "'DEL', i", 1000)])
 def test_activedefrag_returns_memory_and_changes_no_data(start_node, add, remove, size):
     client = waste_memory(start_node, add, remove, size)
     jemalloc = "jemalloc" in info(client)["mem_allocator"]  # Sanitizers bring an allocator that wastes nothing.

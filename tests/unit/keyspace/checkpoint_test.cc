@@ -113,12 +113,6 @@ std::vector<std::string> CollidingKeys(size_t count) {
   return keys;
 }
 
-void* MoveBlock(void* block, size_t bytes) {
-  void* const moved = std::memcpy(Allocate(bytes), block, bytes);
-  std::free(block);
-  return moved;
-}
-
 // Makes one random change to a key with a short value.
 void ChangeSmallKey(Keyspace& keyspace, const std::vector<std::string>& keys, Random& random) {
   const StripeLock lock(keyspace, AllStripes(), LockMode::kExclusive);
@@ -173,7 +167,7 @@ TEST_P(CheckpointProperty, SavesEachObjectOfACrowdedLeafOnce) {
   std::vector<std::string> keys = CollidingKeys(60);
   const auto change = [&](uint64_t count) {
     while (count-- > 0) ChangeSmallKey(keyspace, keys, random);
-    defrag.Step(keyspace, &MoveBlock);
+    defrag.Step(keyspace, [](const void*) { return true; });
   };
   for (int round = 0; round < 30; ++round) {
     const auto digest = keyspace.Digest(0);
