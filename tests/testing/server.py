@@ -24,6 +24,8 @@ POISON_REPORT = re.compile(r".*(while applying the log|fault.poison has planted|
 DIVERGENCE_ALARM = re.compile(r"divergence detected")
 PLANTED_DIVERGENCE = re.compile(r"fault injected .*kind\W+divergence")
 
+# For tests that only want to avoid the disk. The cache mode would otherwise evict.
+NO_DISK = {"storage.backend": "memory", "maxmemory": 0, "maxmemory-policy": "noeviction"}
 # These options enable FAULT.INJECT. The file layer keeps unsynced data in memory, so kill() acts as a power cut.
 FAULTS = {"fault.enabled": "yes", "fault.file-layer": "yes"}
 # With this option, a client keeps its connection when the outcome of its write is unknown.

@@ -119,7 +119,7 @@ def test_a_recovery_keeps_the_data_of_the_engine_memory(start_cluster, size):
     recover(cluster.servers, "--from-node", cluster.leader().id)
     for node in cluster.servers:
         assert data(node) == [b"1", b"1"]
-        assert [file.name for file in node.folder.iterdir()] == ["kiwi.lock"]
+        assert not list(node.folder.iterdir())
 
 
 def test_a_donor_with_a_full_disk_stays_up_and_continues_once_there_is_space(tmp_path, start_node, chance):

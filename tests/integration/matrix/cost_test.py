@@ -15,6 +15,7 @@ from matrix.sizes import SMALL, Size
 from matrix.stretches import FULL, KEY, Call, Probe, Recipe, Repeat, silently
 from matrix.values import Values
 from testing.resp import error_of, ok
+from testing.server import NO_DISK
 
 WORK = 10_000_000
 SLOWDOWN_MAX = 50  # Calls that copy megabytes into fresh pages reach 25.
@@ -92,7 +93,7 @@ class Survey:
 def survey(start_node, reference, whole, request):
     option = request.config.option
     seed = request.getfixturevalue("seed") if whole or option.seed is not None else SLICE_SEED
-    return Survey(start_node({"storage.backend": "memory"}), reference, seed, option.cell)
+    return Survey(start_node(NO_DISK), reference, seed, option.cell)
 
 
 def cells_of(survey, command, kind, whole):
@@ -133,7 +134,7 @@ def test_apply_stays_within_its_charge(survey, whole):
 @whole_or_slice
 def test_stored_values_cost_what_they_are_charged(survey, whole, start_node, monkeypatch):
     monkeypatch.setenv("MALLOC_CONF", "tcache:false")
-    meter = StorageMeter(start_node({"raft.fsync": "no"}), start_node({"storage.backend": "memory"}))
+    meter = StorageMeter(start_node({"raft.fsync": "no"}), start_node(NO_DISK))
     probe = survey.probe
     for name, requests in OTHER_STATE.items():
         if whole or name == "descriptions":
@@ -171,7 +172,7 @@ def test_a_script_pays_for_each_stream_id(start_node, words):
 @pytest.mark.soak
 def test_no_command_escapes_its_budget(start_node, reference, seed, chance):
     """A script repeats one call until a larger budget is spent. The measure is an empty loop with the same budget."""
-    node = start_node({"storage.backend": "memory", "storage.apply-work-limit": WORK,
+    node = start_node({**NO_DISK, "storage.apply-work-limit": WORK,
                        "runtime.storage-threads-min": 2, "runtime.storage-threads-max": 2,
                        "runtime.network-threads-min": 1, "runtime.network-threads-max": 1})
     values, costs = Values(reference), {}

@@ -4,9 +4,11 @@ Each script runs until its budget is spent. The measure is a script that spends 
 """
 import pathlib
 
+from testing.server import NO_DISK
+
 WORK = 3_000_000
 SLOWDOWN_MAX = 20  # The slowest script reaches 4.
-OPTIONS = {"storage.backend": "memory", "storage.apply-work-limit": WORK,
+OPTIONS = {**NO_DISK, "storage.apply-work-limit": WORK,
            "runtime.storage-threads-min": 2, "runtime.storage-threads-max": 2,
            "runtime.network-threads-min": 1, "runtime.network-threads-max": 1}
 WRITE = "redis.call('DEL', 'logged') "

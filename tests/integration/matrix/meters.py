@@ -12,7 +12,7 @@ from matrix.stretches import FULL, KEY, silently
 from testing.cluster import STEADY, Cluster
 from testing.contexts import LIBRARY, in_multi
 from testing.resp import info, ok
-from testing.server import ServerFailure
+from testing.server import NO_DISK, ServerFailure
 from testing.shards import Shards, key_slot
 from testing.wait import wait_until
 
@@ -93,7 +93,7 @@ class ApplyMeter:
         self._unit = seconds_per_work(self._nodes["leader"], self._client)
 
     def _start(self):
-        self._cluster = Cluster({**STEADY, "storage.backend": "memory", "storage.apply-work-limit": WORK,
+        self._cluster = Cluster({**STEADY, **NO_DISK, "storage.apply-work-limit": WORK,
                                  "storage.apply-growth-limit": GROWTH}).start()
         self._cluster.followers()[1].stop()
         self._nodes = {"leader": self._cluster.leader(), "follower": self._cluster.followers()[0]}
@@ -233,7 +233,7 @@ class MigrationMeter:
     """Two shards that pass a slot back and forth. Their logs are in memory, so the peak covers the bytes sent."""
 
     def __init__(self):
-        self._shards = Shards(balanced=False, args={"storage.backend": "memory"}).start()
+        self._shards = Shards(balanced=False, args=NO_DISK).start()
         self._nodes, self._owner = self._shards.servers, 0
         with self._nodes[0].client() as client:
             self._unit = seconds_per_work(self._nodes[0], client)
