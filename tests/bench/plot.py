@@ -85,9 +85,9 @@ def misses_panel(left, top, title, label, curves):
 
 
 def misses_svg(traces):
-    """Returns a picture. `traces` maps names to sides, and those to lists of (data MB, resident MB, percent)."""
+    """Returns a picture. `traces` maps names to sides, and those to lists of (data MB, private MB, percent)."""
     elements = []
-    for row, label in enumerate(("MB of data", "resident MB")):
+    for row, label in enumerate(("MB of data", "private MB")):
         for column, (name, sides) in enumerate(traces.items()):
             curves = [[(point[row], point[2]) for point in points] for points in sides.values()]
             elements += misses_panel(LEFT + STEP * column, TOP + ROW * row, name, label, curves)

@@ -8,12 +8,13 @@ from statistics import median
 import plot
 from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, WORKLOADS
 
-FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate"}
+FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
+                "private_bytes": "private memory"}
 METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets in advance.
   The servers take turns, in an order that changes. Each turn starts a new server with an empty data directory.
 - Writes are synced before the reply: Kiwi has `raft.fsync always`, and the peers have `appendonly yes` and
-  `appendfsync always`. Only the caches and the row without fsync differ. RDB snapshots are off. Other options keep
+  `appendfsync always`. Only the rows of the cache differ. RDB snapshots are off. Other options keep
   their defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
 - The [client](../tests/bench/workload_load.cc) has one thread and {CONNECTIONS} connections, and shares the cores with
   the server. Every value consists of new random bytes. An error reply fails the workload.
@@ -23,8 +24,11 @@ METHOD = f"""\
   {FIXED_RATE_CONNECTIONS} connections, and a wait begins when the request was due. Each node writes one checkpoint, or
   rewrites its AOF once. Three nodes of a peer are a primary and two replicas, and `WAIT 1` follows each SET.
   `FAULT.INJECT` makes Kiwi's syncs and links take 1 ms, in each direction; the rate stays the same.
-- The caches and the row without fsync compare `raft.fsync no` with no persistence, and show the peak resident
-  size. The full caches get SETs of random keys, four times as many as fit.
+- Processor time is the user and system time of all nodes together, divided by the requests. It includes busy polling.
+- The rows of the cache compare `storage.backend memory` with no persistence. They show the peak of private memory,
+  which leaves out the pages of the program's code, and the peak resident size in parentheses. With several nodes, the
+  peak is that of any node, without a child that a peer forks. The full caches get SETs of random keys, four times as
+  many as fit. Kiwi's three nodes always wait for a majority; a peer's client sends `WAIT 1` only if the row says so.
 - The Zipf cache gets nine GETs for each SET, and a SET stores a key that a GET missed, if there is one.
   TTLs are 1 to 60 s, the Zipf exponent is 1, and `allkeys-lru` keeps 128 MB of 500 MB.
   Fewer keys expire between two reads on a faster server, so throughput affects the hit rate.
@@ -58,13 +62,15 @@ def machine():
 def line(title, side, figures):
     """Returns one turn's figures for the terminal."""
     peak = f"  peak {figures['peak_bytes'] / 2**20:5.0f} MiB" if "peak_bytes" in figures else ""
-    return (f"{title:60} {side:7}{figures['rate']:10,.0f}/s  p50 {figures['p50_ms']:6.2f}  "
+    if "processor_us" in figures:
+        peak += f"  private {figures['private_bytes'] / 2**20:5.0f} MiB  processor {figures['processor_us']:6.2f} µs"
+    return (f"{title:64} {side:7}{figures['rate']:10,.0f}/s  p50 {figures['p50_ms']:6.2f}  "
             f"p99 {figures['p99_ms']:6.1f}  p99.9 {figures['p999_ms']:6.1f}  longest {figures['max_ms']:5.0f} ms{peak}")
 
 
 def summary(rounds, key):
     """Returns the longest wait or the highest peak of all rounds, or the median of any other figure."""
-    return (max if key in ("max_ms", "peak_bytes") else median)(each[key] for each in rounds)
+    return (max if key in ("max_ms", "peak_bytes", "private_bytes") else median)(each[key] for each in rounds)
 
 
 def ratios(kiwi, peer):
@@ -77,9 +83,11 @@ def peer_targets(phase, kiwi, peer):
     for key in phase.no_worse:
         ours, theirs = summary(kiwi, key), summary(peer, key)
         targets.append((f"{FIGURE_NAMES[key]} no worse", ours >= theirs if key == "hit_percent" else ours <= theirs))
-    if phase.memory_ratio:
-        ratio = summary(kiwi, "peak_bytes") / summary(peer, "peak_bytes")
-        targets.append((f"peak at most {phase.memory_ratio} × ({ratio:.2f})", ratio <= phase.memory_ratio))
+    for key, limit in (("p99_ms", phase.wait_ratio), ("max_ms", phase.wait_ratio),
+                       ("private_bytes", phase.memory_ratio)):
+        if limit:
+            ratio = summary(kiwi, key) / summary(peer, key)
+            targets.append((f"{FIGURE_NAMES[key]} at most {limit} × ({ratio:.2f})", ratio <= limit))
     return targets
 
 
@@ -106,7 +114,10 @@ def row_cells(run, workload, phase):
 
     def with_cache_figures(rounds):
         hits = f", {summary(rounds, 'hit_percent'):.1f} % hits" if "hit_percent" in phase.no_worse else ""
-        return hits + (f", {summary(rounds, 'peak_bytes') / 2**20:,.0f} MiB" if workload.persistence == "cache" else "")
+        if workload.persistence != "cache":
+            return hits
+        private, resident = (summary(rounds, key) / 2**20 for key in ("private_bytes", "peak_bytes"))
+        return f"{hits}, {private:,.0f} ({resident:,.0f}) MiB"
 
     def ratio(peer):
         values = ratios(kiwi, peer)
@@ -114,6 +125,7 @@ def row_cells(run, workload, phase):
     columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row,
                [cell([each["rate"] for each in rounds], 1e3) + with_cache_figures(rounds) for rounds in sides],
                [] if phase.load else ["", *map(ratio, peers)],
+               [f"{summary(rounds, 'processor_us'):.1f}" for rounds in sides if "processor_us" in rounds[0]],
                [f"{summary(rounds, 'p99_ms'):.1f}" for rounds in sides],
                [f"{summary(rounds, 'p999_ms'):.1f}" for rounds in sides],
                [f"{summary(rounds, 'max_ms'):,.0f}" for rounds in sides],
@@ -126,14 +138,14 @@ def titled_phases():
 
 
 def table(run):
-    out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | p99, ms | p99.9, ms | longest wait, ms "
-           "| targets |", "|---|---|---:|---:|---:|---:|---:|---|"]
+    out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | processor, µs | p99, ms | p99.9, ms "
+           "| longest wait, ms | targets |", "|---|---|---:|---:|---:|---:|---:|---:|---|"]
     for workload, phase in titled_phases():
         if phase.title in run["rows"]:
             cells = row_cells(run, workload, phase)
         else:
             state = "**failed**" if workload.name in run["failures"] else "**not run**"
-            cells = [f"{phase.title}<br>`{workload.name}`", *[""] * 6, state]
+            cells = [f"{phase.title}<br>`{workload.name}`", *[""] * 7, state]
         out.append(f"| {' | '.join(cells)} |")
     return out
 

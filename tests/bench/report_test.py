@@ -28,13 +28,20 @@ def test_one_stall_misses_the_target(tmp_path):
 
 
 def test_tails_and_peaks_have_their_targets(tmp_path):
-    usual = turn(100, 5) | {"peak_bytes": 1000 << 20}
-    worse = usual | {"p999_ms": 4, "peak_bytes": 1200 << 20}
+    usual = turn(100, 5) | {"peak_bytes": 1010 << 20, "private_bytes": 1000 << 20, "processor_us": 4.2}
+    worse = usual | {"p999_ms": 4, "max_ms": 10, "peak_bytes": 1230 << 20, "private_bytes": 1200 << 20}
     page = generate(tmp_path, {"SET 64 B at half load": {"Kiwi": [worse], "Valkey": [usual]},
                                "SET 64 B at half load, syncs of 1 ms": {"Kiwi": [usual]},
-                               "SET 1 KB into a full cache of 1 GB, pipeline 16": {"Kiwi": [worse], "Valkey": [usual]}})
+                               "Cache: SET 1 KB into a full 1 GB, pipeline 16": {"Kiwi": [worse], "Valkey": [usual]}})
     assert "p99 no worse: yes<br>p99.9 no worse: **no**" in page
-    assert "peak at most 1.15 × (1.20): **no**" in page
+    assert "p99 at most 1.5 × (1.00): yes<br>longest wait at most 1.5 × (2.00): **no**" in page
+    assert "private memory at most 1.05 × (1.20): **no**" in page
+    assert "1,200 (1,230) MiB" in page and "| 4.2<br>4.2 |" in page
+
+
+def test_titles_are_unique():
+    titles = [phase.title for _, phase in report.titled_phases()]
+    assert len(set(titles)) == len(titles)
 
 
 def test_a_partial_run_says_what_is_missing(tmp_path):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 35 minutes with one peer, and 10 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 45 minutes with one peer, and 15 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -27,6 +27,7 @@ import against
 import report
 from testing import certificates, npm, paths
 from testing.cluster import Cluster
+from testing.ports import free_port
 from testing.resp import RespError, ok
 from testing.server import FAULTS, Server, ServerFailure
 from testing.wait import wait_until
@@ -140,6 +141,26 @@ class Rewrites:
             self.due.pop(0)[1].command("BGREWRITEAOF")  # An error means that one is running already.
 
 
+class Join:
+    """Adds `newcomer` to `servers`, and to their cluster, when a third of `seconds` has passed."""
+
+    def __init__(self, servers, newcomer, seconds):
+        self.servers, self.newcomer = servers, newcomer
+        self.due = time.monotonic() + seconds / 3
+
+    def step(self):
+        if self.newcomer not in self.servers and time.monotonic() >= self.due:
+            self.servers.append(self.newcomer.start(wait=False))
+
+    def finish(self):
+        def has_keys():
+            keys = self.newcomer.check_alive() and self.newcomer.ask("DBSIZE")
+            return isinstance(keys, int) and keys > 0
+        self.due = 0
+        self.step()
+        wait_until("the new node has the keys", has_keys, PHASE_LIMIT_SECONDS)
+
+
 class Bench:
     """Runs workloads. Each turn has new servers with their data under `folder`, and no other server runs meanwhile."""
 
@@ -198,7 +219,10 @@ class Bench:
             ok(primary.command("CONFIG", "SET", "repl-diskless-sync-delay", 0))
             ok(replica.command("REPLICAOF", "127.0.0.1", primary.port))
         if replicas:
-            wait_until("the replicas follow", lambda: primary.command("WAIT", len(replicas), 100) == len(replicas))
+            # WAIT covers only the writes of its own connection, and a new replica gets none for up to a second.
+            probe = [("SET", "probe", 1), ("DEL", "probe"), ("WAIT", len(replicas), 100)]
+            with primary.client() as client:
+                wait_until("the replicas follow", lambda: client.pipeline(probe)[-1] == len(replicas))
         return servers
 
     def plain_turn(self, workload, side):
@@ -207,13 +231,38 @@ class Bench:
             servers = self.start_servers(workload, side, stack)
             if workload.slow_ms:
                 slow_down(servers, workload.slow_ms)
-            wait_replicas = 0 if side.is_kiwi else workload.nodes // 2
             for phase in workload.phases:
-                rewrites = Rewrites(servers if phase.load else [], phase.seconds)
-                servers[0].forget_peak()
-                totals = self.drive(workload, phase, servers[0], rewrites.step, wait_replicas)
-                figures[phase.title] = totals | {"peak_bytes": servers[0].peak_bytes()}
+                figures[phase.title] = self.run_phase(workload, phase, side, servers, stack)
         return {title: each for title, each in figures.items() if title}
+
+    def run_phase(self, workload, phase, side, servers, stack):
+        """Returns the client's totals, the processor time of all servers, and the highest peak of any."""
+        for server in servers:
+            server.forget_peak()
+        before = sum(server.processor_seconds() for server in servers)
+        if phase.joins:
+            events = Join(servers, self.newcomer(workload, side, servers[0], stack), phase.seconds)
+        else:
+            events = Rewrites(servers if phase.load else [], phase.seconds)
+        wait_replicas = workload.nodes // 2 if phase.waits and not side.is_kiwi else 0
+        totals = self.drive(workload, phase, servers[0], events.step, wait_replicas)
+        spent = sum(server.processor_seconds() for server in servers) - before
+        if phase.joins:
+            events.finish()
+        return totals | {"processor_us": spent * 1e6 / (totals["rate"] * totals["seconds"]),
+                         "peak_bytes": max(server.peak_bytes() for server in servers),
+                         "private_bytes": max(server.peak_private_bytes() for server in servers)}
+
+    def newcomer(self, workload, side, leader, stack):
+        """Returns a server that joins `leader` once it is started. `stack` discards it."""
+        if side.is_kiwi:
+            joins = {"raft.node-id": workload.nodes + 1, "raft.port": free_port(),
+                     "raft.join": f"127.0.0.1:{leader.raft_port}"}
+        else:
+            joins = {"replicaof": f"127.0.0.1 {leader.port}"}
+        server = Server(self.options(workload, side) | joins, binary=side.binary, folder=self.folder / "newcomer")
+        stack.callback(discard, server)
+        return server
 
     def replacement_turn(self, workload, side):
         prepare, phase = workload.phases

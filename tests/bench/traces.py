@@ -5,8 +5,8 @@ A trace is a file *.trace.xz with one key of four bytes for each access. An acce
 All servers get the same memory for data, beyond what they use when they are empty. They count idle time in seconds, so
 the replay is paced, and they all take each step together.
 
-Kiwi needs more resident memory for the same data. So the last column compares it with the misses that Valkey would have
-in Kiwi's resident memory, interpolated between Valkey's runs.
+The servers differ in the private memory that the same data need. So the last column compares Kiwi with the misses that
+Valkey would have in Kiwi's private memory, interpolated between Valkey's runs.
 """
 import argparse
 import contextlib
@@ -24,7 +24,7 @@ from testing.resp import info, ok
 from testing.server import Reference, Server
 
 SHARES = (0.03, 0.1, 0.3)  # The memory suffices for about this share of a trace's keys.
-VALKEY_SHARE_MAX = 0.6  # One more run, so that Valkey's resident sizes enclose Kiwi's.
+VALKEY_SHARE_MAX = 0.6  # One more run, so that Valkey's private sizes enclose Kiwi's.
 SIDES = (("Valkey", "lru"), ("Valkey", "lfu"), ("Kiwi", "lru"), ("Kiwi", "lrfu"))
 VALUE = os.urandom(14_000)  # The traces have few keys, and a server's fixed costs should not dominate.
 STEP = 50  # Accesses in one pipeline.
@@ -36,17 +36,17 @@ class Cache:
     client: object
     data_bytes: int
     miss_share: float = 0
-    resident_samples: list = field(default_factory=list)
+    private_samples: list = field(default_factory=list)
 
     @property
-    def resident_mb(self):
+    def private_mb(self):
         """The mean of the second half of the replay."""
-        return statistics.mean(self.resident_samples[len(self.resident_samples) // 2:]) / 1e6
+        return statistics.mean(self.private_samples[len(self.private_samples) // 2:]) / 1e6
 
 
 def start_cache(stack, name, policy, data_bytes, kiwi_binary):
     options = {"maxmemory-policy": f"allkeys-{policy}"}
-    server = (Server(options | {"raft.fsync": "no"}, binary=kiwi_binary) if name == "Kiwi"
+    server = (Server(options | {"storage.backend": "memory"}, binary=kiwi_binary) if name == "Kiwi"
               else Reference(options, binary=find_peer("valkey", {}).binary))
     client = stack.enter_context(stack.enter_context(server).client())
     keys = range(1000)
@@ -67,14 +67,14 @@ def replay(accesses, caches, seconds):
             assert set(cache.client.pipeline([("SET", key, VALUE) for key in missed])) <= {"OK"}
             cache.miss_share += len(missed) / len(accesses)
             if at % (10 * STEP) == 0:
-                cache.resident_samples.append(cache.server.rss_bytes())
+                cache.private_samples.append(cache.server.private_bytes())
 
 
-def misses_at(caches, resident_mb):
+def misses_at(caches, private_mb):
     """Interpolates on a logarithmic scale of memory. Outside the runs, it takes the nearest one."""
     for low, high in zip(caches, caches[1:]):
-        if resident_mb <= high.resident_mb:
-            part = max(0, math.log(resident_mb / low.resident_mb) / math.log(high.resident_mb / low.resident_mb))
+        if private_mb <= high.private_mb:
+            part = max(0, math.log(private_mb / low.private_mb) / math.log(high.private_mb / low.private_mb))
             return low.miss_share + part * (high.miss_share - low.miss_share)
     return caches[-1].miss_share
 
@@ -103,8 +103,8 @@ def main():
     paths = sorted(args.folder.glob("*.trace.xz"))
     if not paths:
         parser.error(f"{args.folder} has no file *.trace.xz")
-    print("| trace | data, MB | " + " | ".join(map(" ".join, SIDES)) + " | resident MB: Valkey | Kiwi "
-          "| lrfu against Valkey's better: equal data | equal resident |\n|---|" + "---:|" * (len(SIDES) + 5))
+    print("| trace | data, MB | " + " | ".join(map(" ".join, SIDES)) + " | private MB: Valkey | Kiwi "
+          "| lrfu against Valkey's better: equal data | equal private |\n|---|" + "---:|" * (len(SIDES) + 5))
     changes, curves = [], {}
     for path in paths:
         name, sides = path.name.split(".")[0], run_trace(path, args)
@@ -112,15 +112,15 @@ def main():
         for row in zip(*sides.values()):
             ours = row[-1]
             changes.append((ours.miss_share / min(cache.miss_share for cache in row[:2]) - 1,
-                            ours.miss_share / min(misses_at(peer, ours.resident_mb) for peer in peers) - 1))
+                            ours.miss_share / min(misses_at(peer, ours.private_mb) for peer in peers) - 1))
             cells = [name, f"{ours.data_bytes / 1e6:.0f}", *(f"{cache.miss_share:.1%}" for cache in row),
-                     f"{row[0].resident_mb:.0f}", f"{ours.resident_mb:.0f}",
+                     f"{row[0].private_mb:.0f}", f"{ours.private_mb:.0f}",
                      *(f"{change:+.1%}" for change in changes[-1])]
             print("| " + " | ".join(cells) + " |", flush=True)
-        curves[name] = {" ".join(side): [(cache.data_bytes / 1e6, cache.resident_mb, 100 * cache.miss_share)
+        curves[name] = {" ".join(side): [(cache.data_bytes / 1e6, cache.private_mb, 100 * cache.miss_share)
                                          for cache in caches] for side, caches in sides.items()}
-    by_data, by_resident = map(statistics.mean, zip(*changes))
-    print(f"\nmean: {by_data:+.1%} at equal data, {by_resident:+.1%} at equal resident memory")
+    by_data, by_private = map(statistics.mean, zip(*changes))
+    print(f"\nmean: {by_data:+.1%} at equal data, {by_private:+.1%} at equal private memory")
     args.plot.write_text(plot.misses_svg(curves))
 
 

@@ -13,7 +13,7 @@ LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZRE
 PERSISTENCE = {
     "durable": ({"raft.fsync": "always"}, {"appendonly": "yes", "appendfsync": "always", "save": ""}),
     "everysec": ({"raft.fsync": "everysec"}, {"appendonly": "yes", "appendfsync": "everysec", "save": ""}),
-    "cache": ({"raft.fsync": "no"}, {"appendonly": "no", "save": ""}),
+    "cache": ({"storage.backend": "memory"}, {"appendonly": "no", "save": ""}),
 }
 # These limits apply while a member is replaced.
 LONGEST_WAIT_MS = 1000
@@ -25,7 +25,9 @@ class Phase:
     """One run of the load client; see workload_load.cc. A phase without a title only prepares the next ones.
 
     `ratio` is the least wanted throughput, relative to the first peer. `no_worse` names the figures in which Kiwi must
-    match that peer, and `memory_ratio` limits its peak resident size.
+    match that peer. `wait_ratio` limits its p99 and its longest wait, and `memory_ratio` its peak private memory.
+    With several nodes, a peer's client sends WAIT after each pipeline, unless `waits` is false. With `joins`, a further
+    node joins after a third of the time.
     With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     """
@@ -39,7 +41,10 @@ class Phase:
     distribution: str = "uniform"
     ratio: float = 0
     no_worse: tuple = ()
+    wait_ratio: float = 0
     memory_ratio: float = 0
+    waits: bool = True
+    joins: bool = False
     load: float = 0
     rate: int = 0
 
@@ -68,7 +73,8 @@ class Workload:
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
         phases = tuple(replace(p, seconds=p.seconds * time, keys=max(1, int(p.keys * data)),
                                requests=p.requests and max(1, int(p.requests * data))) for p in self.phases)
-        options = {key: max(int(value * data), 8 * KB * KB) if key == "maxmemory" else value
+        least = 8 * KB * KB * self.nodes  # A peer counts its backlog of 10 MB.
+        options = {key: max(int(value * data), least) if key == "maxmemory" else value
                    for key, value in self.options.items()}
         return replace(self, phases=phases, options=options)
 
@@ -81,10 +87,24 @@ def lru(megabytes):
     return {"persistence": "cache", "options": {"maxmemory": megabytes * KB * KB, "maxmemory-policy": "allkeys-lru"}}
 
 
-def resident(name, title, megabytes, seconds, **target):
-    keys = megabytes * KB
-    return Workload(name, 1, (fill("", keys), Phase(title, SET, 4 * keys, KB, 16, seconds=seconds, **target)),
-                    **lru(megabytes))
+def in_cache(title, commands, keys, value_bytes, pipeline=1, *, ratio=1.0, seconds=8, **rest):
+    """Returns a phase with the targets of the cache mode."""
+    title = f"Cache: {title}" + (f", pipeline {pipeline}" if pipeline > 1 else "")
+    return Phase(title, commands, keys, value_bytes, pipeline, seconds, ratio=ratio, wait_ratio=1.5, **rest)
+
+
+def full_cache(size, megabytes, seconds):
+    """Returns the workloads of a full cache: on one node, and on three while a fourth joins."""
+    keys, name = megabytes * KB, size.replace(" ", "").lower()
+    alone = in_cache(f"SET 1 KB into a full {size}", SET, 4 * keys, KB, 16, seconds=seconds, memory_ratio=1.05)
+    joining = Phase(f"Cache: SET 1 KB into a full {size}, three nodes, a fourth joins", SET, 4 * keys, KB,
+                    seconds=2 * seconds, memory_ratio=1.2, waits=False, joins=True)
+    return (Workload(f"cache-full-{name}", 2, (fill("", keys), alone), **lru(megabytes)),
+            Workload(f"cache-join-{name}", 1, (fill("", keys), joining), nodes=3, **lru(megabytes)))
+
+
+def replicated(suffix, pipeline, **target):
+    return Phase(f"Cache: SET 64 B, three nodes, {suffix}", SET, 1_000_000, pipeline=pipeline, seconds=8, **target)
 
 
 def tail(name, title, rounds, **where):
@@ -93,7 +113,7 @@ def tail(name, title, rounds, **where):
 
 
 NO_STALL = {"ratio": 1.2, "no_worse": ("max_ms",)}
-AS_CACHE = {"distribution": "zipf", "ratio": 1.0, "no_worse": ("hit_percent",)}
+ZIPF = {"distribution": "zipf", "no_worse": ("hit_percent",)}
 
 WORKLOADS = (
     Workload("fill-1gb", 2, (
@@ -106,13 +126,11 @@ WORKLOADS = (
         Phase("SET 64 B", SET, 1_000_000, seconds=8, ratio=1.2, no_worse=("p99_ms",)),
         Phase("SET 64 B, pipeline 16", SET, 1_000_000, pipeline=16, seconds=8, ratio=1.8, no_worse=("p99_ms",)))),
     Workload("set-4kb", 3, (Phase("SET 4 KB", SET, 50_000, 4 * KB, seconds=10, ratio=1.2),)),
-    Workload("unsynced-4kb", 3, (Phase("SET 4 KB, no fsync", SET, 50_000, 4 * KB, seconds=8, ratio=0.7),),
-             persistence="cache"),
     tail("tail-1", "SET 64 B at half load", 3),
     tail("tail-3", "SET 64 B at half load, three nodes", 3, nodes=3),
     tail("tail-slow-1", "SET 64 B at half load, syncs of 1 ms", 1, slow_ms=1),
     tail("tail-slow-3", "SET 64 B at half load, three nodes, syncs and links of 1 ms", 1, nodes=3, slow_ms=1),
-    Workload("set-100kb", 2, (Phase("SET 100 KB", SET, 2000, 100 * KB, seconds=8),)),
+    Workload("set-100kb", 2, (Phase("SET 100 KB", SET, 2000, 100 * KB, seconds=8, ratio=1.2),)),
     Workload("get", 2, (
         fill("", 200_000),
         Phase("GET 1 KB", GET, 200_000, seconds=4),
@@ -123,12 +141,28 @@ WORKLOADS = (
         Phase("GET 64 B over TLS, pipeline 16", GET, 200_000, pipeline=16, seconds=4, ratio=1.0),
         Phase("SET 64 B over TLS", SET, 200_000, seconds=4, ratio=1.0),
         Phase("SET 64 B over TLS, pipeline 16", SET, 200_000, pipeline=16, seconds=4, ratio=1.0)), tls=True),
-    Workload("cache", 2, (
+    Workload("cache-64b", 3, (
+        fill("", 1_000_000, 64),
+        in_cache("GET 64 B", GET, 1_000_000, 64, seconds=5),
+        in_cache("GET 64 B", GET, 1_000_000, 64, 16, ratio=1.3, seconds=5),
+        in_cache("SET 64 B", SET, 1_000_000, 64, seconds=5),
+        in_cache("SET 64 B", SET, 1_000_000, 64, 16, ratio=1.3, seconds=5)), "cache"),
+    Workload("cache-4kb", 3, (in_cache("SET 4 KB", SET, 50_000, 4 * KB),), "cache"),
+    Workload("cache-100kb", 3, (
+        fill("", 2000, 100 * KB),
+        in_cache("GET 100 KB", GET, 2000, 100 * KB, seconds=5),
+        in_cache("SET 100 KB", SET, 2000, 100 * KB, seconds=5)), "cache"),
+    Workload("cache-zipf", 2, (
         Phase("", ("1 SET {key} {value} EX {ttl}",), 500_000, KB, 16, requests=800_000, distribution="zipf"),
-        Phase("Zipf cache, 1 KB", CACHE, 500_000, KB, seconds=8, **AS_CACHE),
-        Phase("Zipf cache, 1 KB, pipeline 16", CACHE, 500_000, KB, 16, seconds=8, **AS_CACHE)), **lru(128)),
-    resident("resident-128mb", "SET 1 KB into a full cache of 128 MB, pipeline 16", 128, 10),
-    resident("resident-1gb", "SET 1 KB into a full cache of 1 GB, pipeline 16", 1024, 30, memory_ratio=1.15),
+        in_cache("Zipf, 1 KB", CACHE, 500_000, KB, **ZIPF),
+        in_cache("Zipf, 1 KB", CACHE, 500_000, KB, 16, ratio=1.1, **ZIPF)), **lru(128)),
+    *full_cache("128 MB", 128, 10),
+    *full_cache("1 GB", 1024, 30),
+    Workload("cache-three", 2, (
+        replicated("against WAIT 1", 1, ratio=2.0),
+        replicated("against WAIT 1, pipeline 16", 16, ratio=2.0),
+        replicated("against no WAIT", 1, waits=False),
+        replicated("against no WAIT, pipeline 16", 16, waits=False)), "cache", nodes=3),
     Workload("bullmq", 2, (Phase("BullMQ jobs of 1 KB", (), 1, KB, seconds=8),), kind="bullmq"),
     Workload("leaderboard", 2, (
         fill("", 500_000, commands=("1 ZADD board {score} {key}",)),

@@ -301,6 +301,19 @@ class Server:
         """Returns the highest resident memory since the start or since forget_peak()."""
         return self._memory("VmHWM")
 
+    def private_bytes(self):
+        """Returns the resident memory without the pages of files, such as code, which the kernel can drop."""
+        return self.rss_bytes() - self._memory("RssFile")
+
+    def peak_private_bytes(self):
+        """Returns the highest private_bytes() since forget_peak(). The pages of files must not change much."""
+        return self.peak_bytes() - self._memory("RssFile")
+
+    def processor_seconds(self):
+        """Returns the user and system time of the server, and of its children that have ended."""
+        fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
     def forget_peak(self):
         pathlib.Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
 
