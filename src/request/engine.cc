@@ -2,6 +2,7 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
 #include <chrono>
 #include <memory>
 #include <string>
@@ -45,8 +46,13 @@ void AdaptToLog(const datadir::DataDirOptions& options, bool on_disk, raft::Node
   node->log_on_disk = on_disk;
   node->log_records = on_disk || has_peers;
   node->log_tail_bytes = options.log_cache_bytes;
-  if (!on_disk) node->fsync = raft::FsyncMode::kNo;
   if (!has_peers) node->core.max_tail_bytes = kTailBytesWithoutPeers;
+  if (on_disk) return;
+  node->fsync = raft::FsyncMode::kNo;
+  // Entries that are queued for a stalled member stay in memory after the log has dropped them.
+  node->core.max_inflight_bytes =
+      std::clamp(node->checkpoints.log_max_bytes / 2, node->core.max_message_bytes,
+                 node->core.max_inflight_bytes);
 }
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {

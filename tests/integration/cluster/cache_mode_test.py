@@ -83,7 +83,7 @@ def test_a_member_that_lags_too_far_gets_a_snapshot(start_cluster):
     cluster = start_cluster(STEADY | CACHE | {"raft.log-max-bytes": limit, "raft.checkpoint-bytes": "1mb"})
     leader, (member, _) = cluster.leader(), cluster.followers()
     member.pause()
-    write(leader, 2 * limit)
+    write(leader, 3 * limit)
     assert leader.status()["log_bytes"] <= limit
     member.resume()
     wait_equal(cluster.servers)
