@@ -171,7 +171,7 @@ def test_the_manifests_belong_to_this_chart():
 
 @soak
 def test_the_chart_passes_lint_and_renders_the_manifests():
-    for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING},{ARCHIVE}"):
+    for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING},{ARCHIVE}", "cache=true,shards=2"):
         subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
     assert manifests.FILE.read_text() == manifests.render(), "run `make manifests`"
 
@@ -181,7 +181,7 @@ def test_the_chart_passes_lint_and_renders_the_manifests():
     ("replicas=3", ["1190mb"]), ("resources.limits.memory=21.5Gi", ["16550mb"]),
     ("resources.limits.memory=4G", ["2549mb"]), ("resources.limits.memory=4000000000", ["2549mb"]),
     ("resources.limits.memory=256Mi", ["64mb"]), ("resources.limits=null", []),
-    ("config.maxmemory=1gb", ["1gb"]), ("config.maxmemory=0", ["0"])])
+    ("config.maxmemory=1gb", ["1gb"]), ("config.maxmemory=0", ["0"]), ("cache=true", [])])
 def test_maxmemory_follows_the_memory_limit_unless_it_is_set(values, expected):
     text = subprocess.check_output([manifests.TOOLS / "helm", "template", CHART, "--set", values], text=True)
     assert re.findall(r"^ +maxmemory (.*)", text, re.M) == expected
@@ -228,7 +228,7 @@ def test_unsafe_values_are_refused(plane):
     api = plane.namespace("refusals")
     succeeded(helm_set(api, "replicas=7"))
     for values, reason in [("replicas=3", "Scale to 4 first"), ("replicas=1", "between a single node and a cluster"),
-                           ("replicas=2", "schema"), ("replica=5", "schema"),
+                           ("replicas=2", "schema"), ("replica=5", "schema"), ("cache=true", "the value cache"),
                            ("recover.from=empty", "recover.generation"),
                            ("recover.generation=1,recover.backup=monday", "recover.from=backup")]:
         assert reason in helm_set(api, values).stderr
@@ -599,3 +599,36 @@ def test_a_rollback_brings_back_shards_that_were_deleted_with_their_slots(plane,
                 wait_until("a pod refuses to serve", lambda: any(map(refuses, kubelet.servers().values())), SECONDS, 1)
             succeeded(api.helm("rollback", "kiwi"))
             release.check([1, 2], replicas)
+
+
+@soak
+@pytest.mark.parametrize("shards, replicas", [(0, 3), (2, 1)])
+def test_a_cache_needs_no_volumes_and_returns_from_the_loss_of_all_pods(plane, tmp_path, shards, replicas):
+    api = plane.namespace(f"cache-{shards}")
+    succeeded(helm_set(api, f"cache=true,shards={shards},replicas={replicas}"))
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = ShardedRelease(kubelet)
+
+        def await_pods(without=()):
+            def ready():
+                pods = kubelet.servers().values()
+                return [pod.ready and pod not in without for pod in pods] == [True] * max(1, shards) * replicas
+            wait_until("all pods are ready", ready, SECONDS, 1)
+
+        await_pods()
+        release.fill()
+        assert not api.list("PersistentVolumeClaim") and not api.list("Job")
+        if not shards:
+            old = list(kubelet.servers().values())
+            succeeded(helm_set(api, "config.timeout=77"))
+            release.settle(replicas, without=old)
+            assert release.follow("GET", KEYS[1]) == b"1", "a rolling update keeps the keys"
+
+        old = list(kubelet.servers().values())
+        with kubelet.starting:
+            for pod in old:
+                api.delete("Pod", pod.name)
+                pod.deleted.set()
+            join_all(old)
+        await_pods(without=old)
+        wait_until("the cache serves without keys", lambda: release.follow("EXISTS", KEYS[1]) == 0, SECONDS)

@@ -6,6 +6,10 @@ replicas: 3
 # The number of shards, each with `replicas` pods. Shards need clients in cluster mode. 0: no shards.
 shards: 0
 
+# Keeps the data only in memory, and needs no persistent volumes. The cache starts again without keys if it loses a
+# majority of its pods at once (docs/guides/cache.md). A release cannot change this value.
+cache: false
+
 image:
   repository: kiwi
   # Empty: the chart's appVersion.
@@ -36,6 +40,7 @@ encryption:
   # A Secret whose key "keys" holds the master keys. It turns on the encryption of data and backups.
   existingSecret: ""
 
+# A cache ignores these values.
 persistence:
   size: 10Gi
   # Empty: the default class.
@@ -81,8 +86,8 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# The memory limit sets maxmemory, unless config.maxmemory does: 2Gi holds 1190 MB of data. Kubernetes requests as much
-# memory as the limit.
+# The memory limit sets maxmemory, unless config.maxmemory does: 2Gi holds 1190 MB of durable data. Kubernetes requests
+# as much memory as the limit.
 resources:
   requests:
     cpu: 500m

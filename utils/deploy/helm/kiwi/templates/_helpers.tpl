@@ -101,10 +101,11 @@ spec:
 {{- end }}
 
 {{/* Prints the maxmemory that fits the memory limit, or nothing without a limit or with config.maxmemory. A node needs
-1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
+1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter.
+A cache derives its maxmemory itself. */}}
 {{- define "kiwi.derivedMaxmemory" -}}
 {{- $limit := get (.Values.resources.limits | default dict) "memory" }}
-{{- if and $limit (not (hasKey .Values.config "maxmemory")) }}
+{{- if and $limit (not .Values.cache) (not (hasKey .Values.config "maxmemory")) }}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 }}
 {{- $unit := regexFind "(k|[KMGT]i|[MGT])$" (toString $limit) }}
 {{- $megabytes := divf (mulf (trimSuffix $unit (toString $limit)) (get $units $unit)) 0x100000 }}
@@ -125,7 +126,11 @@ metrics.token-file /etc/kiwi/secrets/metrics-token
 raft.bind {{ $any }}
 raft.port 16379
 raft.secret-file /etc/kiwi/secrets/raft-secret
-raft.bootstrap no
+{{- /* A cache may come back empty by itself. With shards, the Deployment in create.yaml sees to that. */}}
+raft.bootstrap {{ ternary "yes" "no" (and .Values.cache (not .Values.shards)) }}
+{{- if .Values.cache }}
+storage.backend memory
+{{- end }}
 {{- if gt (int .Values.replicas) 1 }}
 raft.host-pattern {{ include "kiwi.shardName" . }}-*.{{ include "kiwi.nodesDomain" . }}
 raft.size-file /etc/kiwi/size/replicas
@@ -174,6 +179,15 @@ maxmemory {{ . }}
 {{- fail (printf "cannot scale from %d to %d: a release cannot change between a single node and a cluster. Install a second release, and copy the data with kiwi-ctl import" $old $new) }}
 {{- else if le (mul 2 $new) $old }}
 {{- fail (printf "cannot scale from %d to %d in one step: the remaining nodes would be no majority. Scale to %d first" $old $new (add1 (div $old 2))) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses to turn a durable release into a cache, or the reverse. */}}
+{{- define "kiwi.checkCache" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.name" .) }}
+{{- if ne (empty .spec.volumeClaimTemplates) $.Values.cache }}
+{{- fail "a release cannot change the value cache. Install a second release, and copy the data with kiwi-ctl import" }}
 {{- end }}
 {{- end }}
 {{- end }}

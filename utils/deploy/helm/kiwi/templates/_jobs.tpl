@@ -3,6 +3,13 @@
 kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 {{ include "kiwi.loginFlags" . }}
 {{- end }}
 
+{{/* This shell function runs kiwi-ctl with the credentials of a node. */}}
+{{- define "kiwi.ctlFunction" -}}
+ctl() {
+  KIWI_RAFT_SECRET_FILE=/etc/kiwi/secrets/raft-secret {{ include "kiwi.ctl" (set (pick . "Values" "Release") "AsNode" true) }} "$@"
+}
+{{- end }}
+
 {{- define "kiwi.loginFlags" -}}
 --password-file=/etc/kiwi/secrets/password
 {{- if .Values.tls.existingSecret }} --tls --cacert=/etc/kiwi/tls/ca.crt
@@ -40,6 +47,7 @@ kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 {{ include "kiwi.loginFla
 
 {{/* Renders a pod that runs a shell script. The argument has the fields root, name and script, and may have:
   resources, env  those of the container;
+  asNode          the pod gets the credentials of a node;
   claim           "backup" or "archive": the pod gets that claim in /backups, and the master keys. With a bucket,
                   it gets the credentials instead, and a temporary volume of the claim's size;
   record          the name of a Secret that may not exist yet. The pod gets it, the credentials of a node, and the
@@ -48,6 +56,7 @@ Only a pod with a record gets an emptyDir, because kubectl drain refuses to evic
 {{- define "kiwi.jobPod" -}}
 {{- $values := .root.Values -}}
 {{- $release := include "kiwi.name" .root -}}
+{{- $asNode := or .asNode .record -}}
 {{- $bucket := and .claim $values.s3.url -}}
 {{- $keys := and .claim $values.encryption.existingSecret -}}
 metadata:
@@ -60,7 +69,7 @@ spec:
   serviceAccountName: {{ $release }}-setup
   {{- end }}
   {{- include "kiwi.podBasics" .root | nindent 2 }}
-  restartPolicy: {{ ternary "Always" "Never" (eq .name "archive") }}
+  restartPolicy: {{ ternary "Always" "Never" (has .name (list "archive" "create")) }}
   {{- if and .record (eq (toString .claim) "archive") $values.archive.enabled (not $bucket) }}
   # The claim can be mounted on one machine only.
   affinity:
@@ -113,7 +122,7 @@ spec:
         defaultMode: 0440
         items:
           - {key: password, path: password}
-          {{- if .record }}
+          {{- if $asNode }}
           - {key: raft-secret, path: raft-secret}
           {{- end }}
     {{- if $values.tls.existingSecret }}
@@ -121,7 +130,7 @@ spec:
       secret:
         secretName: {{ $values.tls.existingSecret }}
         defaultMode: 0440
-        {{- if not (or $values.tls.authClients .record) }}
+        {{- if not (or $values.tls.authClients $asNode) }}
         items:
           - {key: ca.crt, path: ca.crt}
         {{- end }}
@@ -193,9 +202,7 @@ the record, one fails before it has delivered its own. A release that is to be r
 {{- define "kiwi.setupScript" -}}
 {{- $labels := set (include "kiwi.labels" . | fromYaml) "app.kubernetes.io/component" "record" -}}
 {{ include "kiwi.podsFunction" . }}
-ctl() {
-  KIWI_RAFT_SECRET_FILE=/etc/kiwi/secrets/raft-secret {{ include "kiwi.ctl" (set (pick . "Values" "Release") "AsNode" true) }} "$@"
-}
+{{ include "kiwi.ctlFunction" . }}
 keep() {
   account=/var/run/secrets/kubernetes.io/serviceaccount
   printf '{"metadata": %s, "immutable": true, "data": {"record": "%s"}}' \
@@ -251,4 +258,17 @@ ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{- end }}
 {{- if eq $recover.from "empty" }} --empty{{ end }}
 {{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }
+{{- end }}
+
+{{/* The script rests while a pod of the first shard is ready, so it does not bring back a shard that is being removed. */}}
+{{- define "kiwi.createScript" -}}
+{{ include "kiwi.podsFunction" . }}
+{{ include "kiwi.ctlFunction" . }}
+trap exit TERM
+while true; do
+  until ctl create --shards={{ int .Values.shards }} $(for ordinal in $(seq {{ int .Values.shards }}); do pods "$ordinal"; done); do
+    sleep 3
+  done
+  while sleep 3 && timeout 5 bash -c "</dev/tcp/{{ include "kiwi.clientHost" . }}/6379" 2>/dev/null; do :; done
+done
 {{- end }}

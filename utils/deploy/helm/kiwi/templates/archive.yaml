@@ -1,4 +1,5 @@
 {{- if .Values.archive.enabled -}}
+{{- if .Values.cache }}{{ fail "a cache cannot be archived: use backup.enabled instead of archive.enabled" }}{{ end -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,5 +1,6 @@
 {{- include "kiwi.checkScaling" . -}}
 {{- include "kiwi.checkShards" . -}}
+{{- include "kiwi.checkCache" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

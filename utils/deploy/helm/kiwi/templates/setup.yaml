@@ -19,6 +19,7 @@
 {{- $job = set $job "claim" $recover.from }}
 {{- end }}
 {{- $pod := include "kiwi.jobPod" $job -}}
+{{- if or $recover.generation (not .Values.cache) -}}
 # This job bootstraps or recovers the cluster, and adds its shards.
 # It is not a hook: `helm --wait` would first wait for the pods,
 # which need it to become ready. A job cannot change, so each revision has its own.
@@ -63,3 +64,4 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- end }}

@@ -138,11 +138,17 @@ spec:
         - name: encryption
           secret: {secretName: {{ . }}, defaultMode: 0440}
         {{- end }}
+        {{- if .Values.cache }}
+        # Holds scratch files while a member joins.
+        - name: data
+          emptyDir: {}
+        {{- else }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
         {{- include "kiwi.claimSpec" .Values.persistence | nindent 8 }}
+        {{- end }}
 {{- end }}
 
 {{- include "kiwi.forEachShard" (list . "kiwi.statefulSet") }}
