@@ -33,7 +33,8 @@ def clear(node):
     """Clears all faults of a running node. It repeats, because an injection may arrive late."""
     def cleared():
         replies = [node.ask("FAULT.CLEAR"), node.ask("FAULT.DISK", "clear", 1), node.ask("FAULT.LIST")]
-        return not node.alive() or replies[1:] == ["OK", []]
+        disk_is_clear = replies[1] == "OK" or node.args.get("fault.file-layer") == "no"
+        return not node.alive() or (disk_is_clear and replies[2] == [])
     wait_until(f"node {node.id} has no faults", cleared, pause=0.05)
 
 
@@ -54,6 +55,23 @@ class Kill(Fault):
                     time.sleep(self.chance.uniform(0.0, 0.2))
                     node.kill()
                     node.start(wait=False)
+
+
+class KillOne(Kill):
+    """Kills one node, and only while all are ready, so that a cache must lose nothing."""
+
+    def several(self):
+        ready = all(list(node.members("ready").values()) == ["yes"] * len(self.cluster.nodes)
+                    for node in self.cluster.servers)
+        return [self.some()] if ready else []
+
+
+class KillMajority(Kill):
+    alone = True
+
+    def several(self):
+        nodes = sorted(self.cluster.servers, key=lambda n: n.id)
+        return self.chance.sample(nodes, self.chance.randint(len(nodes) // 2 + 1, len(nodes)))
 
 
 class Pause(Fault):
@@ -266,9 +284,9 @@ FAULTS = {
     "checkpoint": (Checkpoint, 1), "transfer": (Transfer, 3), "membership": (Replacement, 2),
     "restart": (Restart, 2), "emptied-disk": (EmptiedDisk, 2),
     "restored-backup": (RestoredBackup, 2), "damaged-disk": (DamagedDisk, 3),
-    "lying-disk": (LyingDisk, 1),
+    "lying-disk": (LyingDisk, 1), "kill-one": (KillOne, 20), "kill-majority": (KillMajority, 1),
 }
-ONLY_IF_NAMED = ("lying-disk",)
+ONLY_IF_NAMED = ("lying-disk", "kill-one", "kill-majority")
 
 
 class Nemesis:

@@ -60,6 +60,7 @@ KINDS = {
 }
 # The tests of other features provoke the remaining conditions.
 ELSEWHERE = {
+    "cache-emptied": "cluster/cache_healing_test.py",
     "disputed": "cluster/divergence_test.py",
     "fenced": "cluster/identity_test.py",
     "foreign-caller": "cluster/sole_voter_test.py",
