@@ -8,6 +8,8 @@
 #include "base/fields.h"
 #include "base/random.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/cache.h"
+#include "raft/identity/job.h"
 #include "raft/identity/protocol.h"
 #include "raft/identity/recovery.h"
 #include "raft/identity/sole_voter.h"
@@ -45,6 +47,19 @@ class IdentityTest : public testing::Test {
     }
     return nodes;
   }
+  // Returns a cache of three voters and a learner, whose nodes 2 and 3 have restarted.
+  std::vector<Surveyed> CacheWithoutQuorum() {
+    std::vector<Surveyed> nodes = Members(4);
+    const std::vector<Surveyed> restarted = UninitializedNodes(3);
+    for (Surveyed& node : nodes) {
+      node.view->membership.voters = {1, 2, 3};
+      node.view->membership.learners = {4};
+    }
+    nodes[1] = restarted[1];
+    nodes[2] = restarted[2];
+    for (Surveyed& node : nodes) node.view->peers.cache = true;
+    return nodes;
+  }
 
  private:
   Random random_{1};
@@ -59,6 +74,39 @@ TEST_F(IdentityTest, ViewRoundTripsAndRejectsTruncation) {
   EXPECT_EQ(Decode<NodeView>(bytes), view);
   for (size_t size = 0; size < bytes.size(); ++size)
     EXPECT_EQ(Decode<NodeView>(bytes.substr(0, size)), std::nullopt) << size;
+}
+
+TEST_F(IdentityTest, HealingWaitsForLearnerOnlyIfItMayVote) {
+  std::vector<Surveyed> nodes = CacheWithoutQuorum();
+  nodes[3].view.reset();
+  EXPECT_TRUE(PlanHealing(nodes, {}, *this).ok());
+  nodes[0].view->fenced_by = NextGeneration(nodes[0].view->membership.generation, 0, *this);
+  EXPECT_EQ(PlanHealing(nodes, {}, *this).status().code(), StatusCode::kBusy);
+}
+
+TEST_F(IdentityTest, HealingLeavesOutNodesThatAreNotMembers) {
+  std::vector<Surveyed> nodes = CacheWithoutQuorum();
+  nodes.push_back(UninitializedNodes(5).back());
+  const Result<Healing> healing = PlanHealing(nodes, {}, *this);
+  ASSERT_TRUE(healing.ok());
+  EXPECT_EQ(healing->plan.record.membership.members.size(), 4U);
+}
+
+TEST_F(IdentityTest, HealingRefusesDurableMember) {
+  std::vector<Surveyed> nodes = CacheWithoutQuorum();
+  nodes[3].view->peers.cache = false;
+  EXPECT_EQ(PlanHealing(nodes, {}, *this).status().code(), StatusCode::kInvalidArgument);
+}
+
+TEST_F(IdentityTest, NodeAwaitsJobUntilItsGenerationBegins) {
+  const std::vector<Surveyed> nodes = CacheWithoutQuorum();
+  const Result<Healing> healing = PlanHealing(nodes, {}, *this);
+  ASSERT_TRUE(healing.ok());
+  const Job job = {.parts = {MakePart(healing->request, healing->plan)}};
+  NodeView node = *nodes.front().view;
+  EXPECT_TRUE(AwaitsJob(node, job));
+  node.membership = healing->plan.record.membership;
+  EXPECT_FALSE(AwaitsJob(node, job));
 }
 
 TEST_F(IdentityTest, MalformedTokenDoesNotDecode) {
