@@ -130,11 +130,6 @@ void JobService::Load() {
     (void)disk.RemoveNote(datadir::kJobFileName);
     return;
   }
-  // A cache that has lost its membership must not revive a cluster that may have been created anew.
-  if (identity::IsHealingJob(stored->job) && !local_.engine->disk().identity().token) {
-    (void)disk.RemoveNote(datadir::kJobFileName);
-    return;
-  }
   // The data directory keeps the staged file while there is a job. A crash may have left the file
   // behind although the node already has its data.
   const identity::NodeView self = local_.engine->Describe({});
