@@ -203,7 +203,7 @@ template <typename Buffer>
 void ClearBounded(Buffer* buffer) {
   constexpr size_t kMaxKeptBytes = 64 << 10;
   if (buffer->capacity() * sizeof(typename Buffer::value_type) > kMaxKeptBytes) {
-    *buffer = Buffer();  // Assigning {} would keep the memory.
+    Buffer().swap(*buffer);  // Assigning an empty string would keep the memory.
   } else {
     buffer->clear();
   }
