@@ -203,8 +203,9 @@ sim-mutants: configure-tests ## plant bugs in Raft and failover; the simulator m
 
 sim-identity: configure-tests ## simulate operators: all sequences of five actions, and random ones (DEPTH=5 SEEDS=100000)
 	@$(NINJA) build kiwi-identity-sim
-	@for layout in files chart shards; do build/tests/identity_sim/kiwi-identity-sim --all $$layout $(or $(DEPTH),5) || exit; done
+	@for layout in files chart shards cache; do build/tests/identity_sim/kiwi-identity-sim --all $$layout $(or $(DEPTH),5) || exit; done
 	@build/tests/identity_sim/kiwi-identity-sim --seeds 0 $(or $(SEEDS),100000)
+	@build/tests/identity_sim/kiwi-identity-sim --caches 0 $(or $(SEEDS),100000)
 
 crash: configure-tests ## kill -9 under load and during snapshots (BACKEND=lmdb for the example; TLS=1 ARGS=--encrypt)
 	@$(NINJA) build kiwi-server $(if $(BACKEND),kiwi-server-$(BACKEND))

@@ -5,10 +5,11 @@ target_include_directories(kiwi-identity-sim PRIVATE ${PROJECT_SOURCE_DIR}/tests
 target_link_libraries(kiwi-identity-sim PRIVATE kiwi_cluster)
 target_precompile_headers(kiwi-identity-sim REUSE_FROM kiwi_base_hot)
 
-foreach(layout files chart shards)
+foreach(layout files chart shards cache)
   add_test(NAME identity_sim_${layout} COMMAND kiwi-identity-sim --all ${layout} 3)
 endforeach()
 add_test(NAME identity_sim_seeds COMMAND kiwi-identity-sim --seeds 0 3000)
+add_test(NAME identity_sim_caches COMMAND kiwi-identity-sim --caches 0 600)
 add_test(NAME identity_sim_mutants COMMAND kiwi-identity-sim --mutants)
 
 # These traces have found bugs, and lie beyond the short searches.

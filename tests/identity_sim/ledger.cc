@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "raft/identity/cache.h"
+
 namespace kiwi::identity::sim {
 namespace {
 
@@ -117,6 +119,32 @@ void CheckAutomatic(State& state, const RecoveryPlan& plan) {
   }
 }
 
+// A cache may be emptied only if its shard has no leader, or if its witness has found it outdated.
+void CheckHealing(State& state, const RecoveryPlan& plan) {
+  for (const Surveyed& node : plan.initial_members) {
+    const Machine& m = state.machines[MachineAt(node.address)];
+    state.Require(m.leader == kNobody ||
+                      state.machines[m.leader].checked.state == identity::State::kNeedsRecovery,
+                  "6: a cache is emptied although it has a leader");
+  }
+}
+
+// A slot of a cache has its last acknowledged write, or none, and only one generation serves it.
+void CheckFresh(State& state, int leader, int slot) {
+  const Log& log = state.machines[leader].drive.log;
+  const Writes& acknowledged = state.writes_in[slot];
+  size_t end = state.writes.size();
+  while (end != 0 && !acknowledged[end - 1]) --end;
+  state.Require((log.writes & acknowledged).none() || log.writes[end - 1],
+                "6: a cache serves a value that was overwritten");
+  for (int m = 0; m < state.size(); ++m) {
+    const Machine& other = state.machines[m];
+    state.Require(
+        m == leader || other.leader != m || !SameShard(other.drive.group(), *log.membership),
+        "6: two generations of a cache serve at once");
+  }
+}
+
 // Checks the first log of a generation against what a restore or an automatic recovery promises.
 void CheckFirstLog(State& state, const Generation& generation, const Log& log, const Writes& lost) {
   if (generation.job == nullptr || state.beyond_limits) return;
@@ -212,6 +240,10 @@ void PromiseRestore(const State& state, std::span<const Log> files, JobContext* 
 
 void NoteJob(State& state, const JobContext& context) {
   for (const RecoveryPlan& plan : context.plans) {
+    if (IsHealingJob(context.job)) {
+      CheckHealing(state, plan);
+      continue;
+    }
     const raft::Membership& next = plan.record.membership;
     state.Require(context.job.automatic || !IsSuperseded(state, next),
                   "4: an earlier recovery prevails over a later one");
@@ -243,6 +275,7 @@ void NoteStored(State& state, int machine, const Job& job) {
 
 void CheckJobs(State& state) {
   for (const auto& context : state.jobs) {
+    if (IsHealingJob(context->job)) continue;  // Its parts may be dropped, and planned again.
     for (const JobPart* const part : PartsLeft(state, context->job)) {
       const bool has_runner = HasSameDisk(state, *context, part->nodes.front());
       for (const Address& node : part->nodes) {
@@ -290,8 +323,8 @@ void NotePlan(State& state, const JobContext& context, size_t index, const Recov
                     !HasSameDisk(state, context, context.job.parts[index].nodes.front()),
                 "5: a runner makes two records for one generation");
   generation.job = &context;
-  if (context.job.automatic) generation.synced_kept_up_to = plan.ended;
   if (request.source == Source::kNothing) return;
+  if (context.job.automatic) generation.synced_kept_up_to = plan.ended;
   generation.promised = promised & ~WritesIn(state, context.saved);
   if (request.source == Source::kFile) {
     // The plan of a restore lists the keys that are still migrating in as lost.
@@ -418,7 +451,9 @@ bool CheckService(State& state, int leader, int slot) {
   const Drive& drive = state.machines[leader].drive;
   const raft::Membership& group = drive.group();
   state.Require(!drive.was_fenced, "3: a disk serves although it was fenced");
-  if (IsSuperseded(state, group) || state.beyond_limits) return false;
+  if (state.layout->cache()) CheckFresh(state, leader, slot);
+  // Invariant 6 holds beyond the limits of the others, so the clients of a cache keep writing.
+  if (IsSuperseded(state, group) || state.beyond_limits) return state.layout->cache();
   if (drive.log.shard) CheckShard(state, drive.log, slot);
   const bool copied = GenerationOf(state, group).copied;
   Writes missing = OwedBy(state, group) & state.writes_in[slot] & ~drive.log.writes;

@@ -21,7 +21,7 @@ constexpr int kUsageError = 2;
 int Usage() {
   fmt::print(stderr,
              "usage: kiwi-identity-sim --all LAYOUT DEPTH | --seeds FIRST COUNT | --mutants\n"
-             "                         | --replay LAYOUT SEED ACTION...\n");
+             "                         | --caches FIRST COUNT | --replay LAYOUT SEED ACTION...\n");
   return kUsageError;
 }
 
@@ -114,10 +114,14 @@ int Main(const std::vector<std::string>& args) {
   if (args[0] == "--all" && layout != nullptr) {
     violations += !Report(SearchAll(*layout, static_cast<int>(number), &counts));
     fmt::print("{} distinct states, ", counts.states);
-  } else if (args[0] == "--seeds") {
+  } else if (args[0] == "--seeds" || args[0] == "--caches") {
+    std::vector<const Layout*> layouts;
+    for (const Layout& each : Layouts()) {
+      if (each.cache() == (args[0] == "--caches")) layouts.push_back(&each);
+    }
     const uint64_t first = std::strtoull(args[1].c_str(), nullptr, 10);
     for (uint64_t seed = first; seed < first + number && violations < 20; ++seed)
-      violations += !Report(SearchSeed(Layouts()[seed % Layouts().size()], seed, &counts));
+      violations += !Report(SearchSeed(*layouts[seed % layouts.size()], seed, &counts));
   } else {
     return Usage();
   }

@@ -57,7 +57,13 @@
   X(kCopyRecoversItself, "shards", "a copy of a disk at another address recovers by itself")       \
   X(kOldCopyRecoversItself, "shards", "disks of an ended generation recover by themselves")        \
   X(kAutomaticByClock, "files", "an automatic recovery outranks a later one of the operator")      \
-  X(kShardsRecoverAlone, "shards", "after a power cut, the shards wait for each other")
+  X(kShardsRecoverAlone, "shards", "after a power cut, the shards wait for each other")            \
+  X(kCacheIgnoresSilentVoter, "cache", "a cache starts again although a voter is silent")          \
+  X(kRestartEmptiesCache, "cache", "a cache is emptied although it has a leader")                  \
+  X(kSurvivorKeepsKeys, "cache", "a cache starts again with the keys of a survivor")               \
+  X(kStuckJobKept, "cache-shards", "a cache keeps a job that cannot continue")                     \
+  X(kFencedCacheWaits, "cache", "a cache that has missed a generation waits for an operator")      \
+  X(kWipedShardOverlooked, "cache-shards", "nobody looks after a shard that has lost every node")
 
 namespace kiwi::identity::sim {
 

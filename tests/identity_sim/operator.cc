@@ -82,6 +82,7 @@ void Operator::Harm(int m) {
       break;
     case Verb::kStart:
       machine.up = true;
+      if (state_.layout->cache()) servers_.Wipe(m);
       if (Planted(Mutant::kFenceNotDurable)) drive.fenced_by = 0;
       if (Planted(Mutant::kJobNotDurable)) drive.job.reset();
       break;

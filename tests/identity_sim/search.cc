@@ -34,6 +34,12 @@ Layout Sharded(std::string_view name, int size, int shards) {
   return layout;
 }
 
+Layout AsCache(std::string_view name, Layout layout) {
+  layout.name = name;
+  for (Peers& peers : layout.peers) peers.cache = true;
+  return layout;
+}
+
 std::vector<Layout> MakeLayouts() {
   Layout files{.name = "files", .initial_members = {0, 1, 2}, .bootstrapped = true};
   Layout chart{.name = "chart", .initial_members = {0, 1, 2}, .hosts_by_pattern = true};
@@ -54,7 +60,10 @@ std::vector<Layout> MakeLayouts() {
           five,
           Sharded("shards", 1, 3),
           Sharded("nine", 3, 3),
-          Sharded("adding", 1, 2)};
+          Sharded("adding", 1, 2),
+          AsCache("cache", files),
+          AsCache("cache-shards", Sharded("", 1, 3)),
+          AsCache("cache-nine", Sharded("", 3, 3))};
 }
 
 Actions AlphabetOfShards() {
@@ -77,8 +86,19 @@ Actions AlphabetOfShards() {
   return actions;
 }
 
+Actions AlphabetOfCaches() {
+  Actions actions = {{Verb::kHeal}, {Verb::kStart}};
+  for (int m = 0; m < 3; ++m) {
+    actions.insert(actions.end(), {{Verb::kCrash, m}, {Verb::kCut, m}});
+    for (const int rounds : {0, 1, 2, kUntilRest})
+      actions.push_back({.verb = Verb::kStart, .a = m, .rounds = rounds});
+  }
+  return actions;
+}
+
 // The actions of the exhaustive search.
 Actions Alphabet(const Layout& layout) {
+  if (layout.cache()) return AlphabetOfCaches();
   if (layout.shard_size != 0) return AlphabetOfShards();
   constexpr auto kFile = static_cast<int>(Source::kFile);
   constexpr auto kNothing = static_cast<int>(Source::kNothing);
@@ -204,6 +224,28 @@ Action DrawGentle(Random& random, const Layout& layout) {
   return x;
 }
 
+// Draws restarts and partitions, often in the middle of a job or a migration, and no repair.
+Action DrawForCaches(Random& random, const Layout& layout) {
+  const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
+  constexpr std::array kFaults = {Verb::kCrash, Verb::kStart, Verb::kStart,
+                                  Verb::kStart, Verb::kCut,   Verb::kHeal,
+                                  Verb::kUsers, Verb::kMove,  Verb::kMove};
+  const bool sharded = layout.shard_size != 0;
+  Action x{kFaults[below(kFaults.size() - (sharded ? 0 : 3))]};
+  if (x.verb == Verb::kMove) {
+    x.b = below(kSlots);
+    x.c = 1 + below(kShards);
+  } else if (x.verb != Verb::kHeal && x.verb != Verb::kUsers) {
+    x.a = sharded && random.OneIn(3) ? AllOf(1 + below(kShards)) : below(layout.peers.size());
+  }
+  if (random.OneIn(2)) x.rounds = below(x.verb == Verb::kMove ? 14 : 5);
+  if (random.OneIn(3)) {
+    x.slip = static_cast<Slip>(below(kSlips));
+    x.slip_at = below(4 * layout.peers.size());
+  }
+  return x;
+}
+
 // Draws the few actions that lead an old or a second copy to a waiver or a power cut.
 Action DrawAroundCopies(Random& random, const Layout& layout) {
   const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
@@ -281,7 +323,9 @@ Finding SearchSeed(const Layout& layout, uint64_t seed, Counts* counts) {
   const bool gentle = layout.bootstrapped && random.OneIn(5);
   const bool copies = layout.shard_size != 0 && !gentle && random.OneIn(8);
   for (Action& action : actions) {
-    if (gentle) {
+    if (layout.cache()) {
+      action = DrawForCaches(random, layout);
+    } else if (gentle) {
       action = DrawGentle(random, layout);
     } else if (copies) {
       action = DrawAroundCopies(random, layout);

@@ -2,11 +2,13 @@
 
 #include <algorithm>
 
+#include "identity_sim/caches.h"
 #include "identity_sim/jobs.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
 #include "identity_sim/shards.h"
 #include "raft/identity/admission.h"
+#include "raft/identity/cache.h"
 #include "raft/identity/sole_voter.h"
 
 namespace kiwi::identity::sim {
@@ -383,6 +385,7 @@ Status Servers::Take(int machine, const JoinToken& token) {
     next.kind = Disk::kIntact;
     next.record = std::make_shared<JoinToken>(token);
     if (token.donor == next.node) next.log = token.staged.empty() ? old.log : *old.staged;
+    if (Planted(Mutant::kSurvivorKeepsKeys)) next.log.writes = old.log.writes;
     ++next.log.index;
     ApplyCommands(token, &next.log);
   }
@@ -493,7 +496,9 @@ bool Servers::Run(int rounds) {
     for (int pair = 0; pair < size * size; ++pair) changed |= Greet(pair / size, pair % size);
     for (int m = 0; m < size; ++m) {
       const bool asks = drive(m).kind == Disk::kUninitialized ||
-                        (drive(m).removed && state_.layout->hosts_by_pattern);
+                        (drive(m).removed && state_.layout->hosts_by_pattern) ||
+                        (state_.layout->cache() && RejoinsAfterFence(View(m)) &&
+                         !Planted(Mutant::kFencedCacheWaits));
       if (state_.machines[m].up && asks)
         changed |= Enter(m, /*act=*/true).state == identity::State::kServing;
     }
@@ -501,6 +506,7 @@ bool Servers::Run(int rounds) {
     const bool sharded = state_.layout->shard_size != 0;
     if (sharded) changed |= Shards(state_).Work();
     if (sharded && !changed) changed = Shards(state_).Gossip();
+    if (state_.layout->cache()) changed |= Caches(state_).Work(/*idle=*/!changed);
     if (!changed) {
       CheckRest();
       CheckJobs(state_);

@@ -55,6 +55,9 @@ struct Layout {
   bool hosts_by_pattern = false;
   int shard_size = 0;  // Unless it is 0, the first machines form shards of this size.
   int shards = 0;      // The number of shards before the first action.
+
+  // Returns true if a node loses its disk whenever its process ends.
+  bool cache() const { return peers.front().cache; }
 };
 
 Address AddressOfMachine(int machine);
