@@ -49,6 +49,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   WaitEnd end = WaitEnd::kNone;
   {
     MutexLock lock(mu_);
+    // Under the lock, so that a client that has seen this one blocked is queued behind it.
+    batch.session().SetBlocked(true);
     // Check whether another thread has already ended the wait. That thread sets one of these flags
     // before it looks in waiters_, so either it finds the client there or we see the flag here.
     if (stopping_) end = WaitEnd::kShutdown;
@@ -682,10 +684,10 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     return reads_->ExpireFirst(batch, request, due);
   }
   request.expiry_proposed = false;
-  // Show the command to MONITOR before SetBlocked, so that it appears before any INFO that counts
-  // the client as blocked.
+  // Show the command to MONITOR now, so that it appears before any INFO that counts the client as
+  // blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
-  session.SetBlocked(!ready);
+  if (ready) session.SetBlocked(false);
   // Set the alarm even if the command is ready. It may still find nothing when it is applied, and
   // must then wait.
   BlockedWait& wait = batch.wait;
@@ -767,10 +769,7 @@ bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
   return pass.found_nothing;
 }
 
-void BlockingController::WaitAgain(Batch& batch) {
-  batch.session().SetBlocked(true);
-  blocked_->Add(batch);
-}
+void BlockingController::WaitAgain(Batch& batch) { blocked_->Add(batch); }
 
 void BlockingController::EndWait(Batch& batch) {
   batch.pass.awaited_replicas = false;
