@@ -352,7 +352,7 @@ void OutputQueue::Drop(size_t n) {
     piece.size -= part;
     n -= part;
     if (piece.size > 0) break;
-    piece.owned = std::string();
+    std::string().swap(piece.owned);  // Assigning an empty string would keep the memory.
     piece.owner.reset();
     ++first_;
   }

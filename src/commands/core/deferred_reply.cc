@@ -160,7 +160,8 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
   // Fields never change in place. A huge one is left to a worker, which may have to free it.
   if (MayShare(ctx, value->size()) && value->size() <= kFreeInlineMaxBytes) {
     if (std::shared_ptr<keyspace::FieldNode> node = keyspace::HoldField(hash, field)) {
-      ctx.deferred->AddShared(ctx.reply, {std::move(node), *value});
+      const std::string_view bytes = node->value();  // The node may be a copy of the field.
+      ctx.deferred->AddShared(ctx.reply, {std::move(node), bytes});
       return true;
     }
   }

@@ -45,6 +45,18 @@ def test_an_unread_reply_keeps_the_old_value(start_node, tls):
     assert reader.read() == [VALUE] * count
 
 
+def test_a_field_with_many_holders_outlives_its_deletion(node):
+    """A field counts its holders in one byte, and hands out copies beyond that."""
+    count, unread = 600, 300
+    writer, reader = node.client(), node.client()
+    assert writer.command("HSET", "hash", "field", VALUE) == 1
+    reader.send(encode("HMGET", "hash", *["field"] * count))
+    assert reader._line() == b"*%d" % count
+    assert [reader.read() for _ in range(count - unread)] == [VALUE] * (count - unread)
+    assert writer.pipeline([("DEL", "hash"), *(("HSET", i, "field", bytes(SIZE)) for i in range(50))]) == [1] * 51
+    assert [reader.read() for _ in range(unread)] == [VALUE] * unread
+
+
 def test_shared_values_keep_their_places(client):
     """Shared values mix with copied, deferred and skipped replies, inside and outside the applier."""
     huge = VALUE * 15
