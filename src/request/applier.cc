@@ -643,8 +643,7 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
-  const bool scans = ScansKeyspace(call.command);
-  const bool fast = !scans && IsFast(call.command, call.args);
+  const bool fast = IsFast(call.command, call.args);
   // A net loop must not read a large value, so hand over to a thread that may block.
   if (may_block_ == MayBlock::kNo && !fast &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
@@ -661,10 +660,10 @@ bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Reque
     return true;
   }
   // All writes wait for this read, so it gets fewer steps than usual before it must defer its
-  // reply. A scan must not be deferred at all, because it would see later writes.
+  // reply.
   commands::DeferredReply& deferred = batch.outcome.deferred;
   if (!fast) deferred.set_steps_max(kShortCount);
-  path_->reads.Run(batch, call, position.access, scans ? nullptr : &deferred, reply);
+  path_->reads.Run(batch, call, position.access, &deferred, reply);
   deferred.set_steps_max(kMaxStepsAtOnce);
   return true;
 }

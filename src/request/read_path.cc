@@ -188,10 +188,12 @@ bool ReadPath::WritesStaySmall(Batch& batch) const {
 bool ReadPath::MayAttach(Batch& batch, const Call& call) const {
   const Command& command = call.command;
   if (!command.Is(commands::kReadOnly) || ++batch.pass.small_calls > kSmallCallsMax) return false;
-  // The applier cannot defer a scan of the keyspace, so it runs only a SCAN for a few keys.
-  if (ScansKeyspace(command)) return IsFast(command, call.args);
+  // A deferred scan of the keyspace would see the later writes of its pipeline.
+  if (ScansKeyspace(command)) return false;
   // The work of these reads follows the size of their reply, and they defer a large reply.
-  if (commands::IsAlwaysAffordable(command)) return call.args.size() <= kMaxStepsAtOnce;
+  const auto is_bounded = command.spec->is_bounded;
+  if (commands::IsAlwaysAffordable(command) && (is_bounded == nullptr || is_bounded(call.args)))
+    return call.args.size() <= kMaxStepsAtOnce;
   // Other reads, such as SUNION, go through whole values in one step.
   return WritesStaySmall(batch) &&
          NamesSmallValues(*keyspace_, command, call.args, call.db, Now(nullptr), kMaxBytesOnLoop);

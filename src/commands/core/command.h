@@ -361,6 +361,9 @@ struct CommandTraits {
   // the client chose a large count or range. If this is null, all calls count as short. The caller
   // must have checked the arity.
   bool (*is_short)(Args) = nullptr;
+  // Set for a read whose `cost` is NoCost, but which cannot defer a long reply. Returns true if the
+  // call does little work however large the value is. The caller must have checked the arity.
+  bool (*is_bounded)(Args) = nullptr;
   KeyEvents events = {};
   Effect effect = nullptr;  // If null, Redis replicas get the command as it was sent.
   Redact redact = nullptr;  // Null if no argument is a secret.

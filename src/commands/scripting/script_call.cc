@@ -129,31 +129,45 @@ ScriptTarget FunctionTarget(std::string_view name, const ScriptStore& scripts) {
           .replicated = true};
 }
 
-// Returns the length of the string literal at the start of `text`, with its delimiters, or 0 if
-// there is none. An unclosed quote, as in a comment, ends with its line.
-size_t LiteralLength(std::string_view text) {
-  if (text.starts_with("[[")) return std::min(text.find("]]"), text.size() - 2) + 2;
-  const char quote = text.front();
-  if (quote != '\'' && quote != '"') return 0;
-  size_t end = 1;
-  while (end < text.size() && text[end] != quote && text[end] != '\n')
-    end += text[end] == '\\' ? 2 : 1;
-  return std::min(end + 1, text.size());
+// A string or a comment in a script.
+struct Literal {
+  size_t length = 0;  // Includes the delimiters. 0 means that there is no literal.
+  std::string_view content;
+};
+
+Literal LongBracketAt(std::string_view text) {
+  const size_t open = text.find_first_not_of('=', 1);
+  if (!text.starts_with('[') || open == std::string_view::npos || text[open] != '[') return {};
+  const std::string close = ']' + std::string(open - 1, '=') + ']';
+  const size_t end = std::min(text.find(close, open), text.size());
+  return {std::min(end + close.size(), text.size()), text.substr(open + 1, end - open - 1)};
 }
 
-// Returns a hash of the script without its numbers and strings, except for strings that name
-// commands. Scripts that a program generates from one template get the same result.
+Literal LiteralAt(std::string_view text) {
+  if (text.starts_with("--")) {
+    const size_t block = LongBracketAt(text.substr(2)).length;
+    return {.length = block != 0 ? 2 + block : std::min(text.find('\n'), text.size())};
+  }
+  const char quote = text.front();
+  if (quote == '[') return LongBracketAt(text);
+  if (quote != '\'' && quote != '"') return {};
+  size_t end = 1;
+  while (end < text.size() && text[end] != quote) end += text[end] == '\\' ? 2 : 1;
+  return {std::min(end + 1, text.size()), text.substr(1, end - 1)};
+}
+
+// Returns a hash of the script without its comments, numbers and strings, except for strings that
+// name commands. Scripts that a program generates from one template get the same result.
 uint64_t ShapeOf(std::string_view text) {
   std::string shape;
   while (!text.empty()) {
-    const size_t length = LiteralLength(text);
-    if (length == 0) {
+    const Literal literal = LiteralAt(text);
+    if (literal.length == 0) {
       if (text.front() < '0' || text.front() > '9') shape += text.front();
-    } else if (length > 2 &&
-               CommandTable::Get().FindByName(text.substr(1, length - 2)) != nullptr) {
-      shape += text.substr(0, length);
+    } else if (CommandTable::Get().FindByName(literal.content) != nullptr) {
+      shape += literal.content;
     }
-    text.remove_prefix(std::max<size_t>(length, 1));
+    text.remove_prefix(std::max<size_t>(literal.length, 1));
   }
   return Checksum64(shape);
 }

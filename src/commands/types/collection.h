@@ -93,12 +93,20 @@ RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
 // larger sample is selected in a single pass over the collection.
 inline constexpr size_t kFewOf = 8;
 
+// Returns true if a scan of a collection of `size` elements should be deferred.
+inline bool IsLongScan(const Context& ctx, const keyspace::Object& object, size_t size,
+                       size_t count) {
+  const size_t steps = std::min(count, size);
+  return size != 0 && IsLongRead(ctx, steps, steps * (object.memory_bytes() / size));
+}
+
 // Returns true if making `count` random picks would be slow or produce a large reply, in which case
 // the reply should be deferred.
-inline bool AreManyPicks(const keyspace::Object& object, size_t size, int64_t count) {
+inline bool AreManyPicks(const Context& ctx, const keyspace::Object& object, size_t size,
+                         int64_t count) {
   const uint64_t picks = static_cast<uint64_t>(count < 0 ? -count : count);
   const uint64_t steps = count < 0 || picks < size / kFewOf ? picks : size;
-  return steps > kMaxStepsAtOnce || picks * (object.memory_bytes() / size) > kMaxBytesAtOnce;
+  return IsLongRead(ctx, steps, picks * (object.memory_bytes() / size));
 }
 
 // Visits `count` distinct random positions below `size`, using Floyd's sampling algorithm: each

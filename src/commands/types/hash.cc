@@ -238,7 +238,7 @@ void Hgetall(Context& ctx) { ReplyAll(ctx, true, true); }
 // deferred until the stripe locks are released.
 template <typename Pick>
 void PickFields(Context& ctx, const Object& object, int64_t count, Pick pick) {
-  const bool is_slow = AreManyPicks(object, HashReader(object).size(), count) ||
+  const bool is_slow = AreManyPicks(ctx, object, HashReader(object).size(), count) ||
                        LiveHash(ctx.db, object).CountExpired(kMaxStepsAtOnce) == kMaxStepsAtOnce;
   if (ctx.deferred == nullptr || !is_slow) {
     PayForExpired(ctx, object);
@@ -304,7 +304,7 @@ void Hscan(Context& ctx) {
   if (!FindHash(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kHash, &options)) return;
-  if (!IsLongRead(ctx, options.count) || !IsLargeHash(ctx, *object)) {
+  if (!IsLongScan(ctx, *object, HashReader(*object).size(), options.count)) {
     std::vector<std::string_view> elements;
     PayForExpired(ctx, *object, options.count);
     const LiveHash hash(ctx.db, *object);

@@ -216,7 +216,7 @@ void Srandmember(Context& ctx) {
   }
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const SetReader set(*object);
-  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+  if (AreManyPicks(ctx, *object, set.size(), count)) {
     if (!ctx.deferred->Accepts()) return;
     if (!set.has_fields()) {
       CopiedMembers copied;
@@ -265,7 +265,7 @@ void Sscan(Context& ctx) {
   if (!ParseScanOptions(ctx, 3, Scanned::kSet, &options)) return;
   const SetReader set(*object);
   const bool in_steps = ctx.deferred != nullptr && set.has_fields();
-  if (!IsLongRead(ctx, options.count) || !IsLargeSet(ctx, *object)) {
+  if (!IsLongScan(ctx, *object, set.size(), options.count) || !IsLargeSet(ctx, *object)) {
     ScanReply scan(ctx.reply);
     const uint64_t next = set.Scan(options.cursor, options.count, [&](std::string_view member) {
       if (options.match.slow() && in_steps) return;

@@ -5,6 +5,8 @@
 #include <string>
 #include <vector>
 
+#include "base/thresholds.h"
+#include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
@@ -569,7 +571,17 @@ void Xpending(Context& ctx) {
   argc == 3 ? ReplyPendingSummary(ctx, *group) : ReplyPending(ctx, *group, args);
 }
 
+// The summary visits every consumer, and IDLE may pass over every entry.
+bool AsksForFewPending(Args args) {
+  if (args.size() < 6 || EqualsIgnoreCase(args[3], "idle")) return false;
+  ArgParser parser(args, 5);
+  return parser.Int() <= static_cast<int64_t>(kShortCount);
+}
+
 // --- XINFO ---
+
+bool IsNeverBounded(Args /*args*/) { return false; }
+bool LacksFull(Args args) { return args.size() == 3; }
 
 bool FindStreamToDescribe(Context& ctx, const Stream** stream) {
   const Object* object = ctx.db.Find(ctx.args[2]);
@@ -791,16 +803,16 @@ constexpr CommandSpec kXinfoSubcommands[] = {
     Spec("consumers", InfoConsumers, 4, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
          {"key group", "5.0.0", "O(N) where N is the number of consumers",
           "Lists the consumers of a group."},
-         {.tips = kAnyReply, .cost = NoCost}),
+         {.tips = kAnyReply, .is_bounded = IsNeverBounded, .cost = NoCost}),
     Spec("groups", InfoGroups, 3, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
          {"key", "5.0.0", "O(N) where N is the number of groups",
           "Lists the consumer groups of a stream."},
-         {.cost = NoCost}),
+         {.is_bounded = IsNeverBounded, .cost = NoCost}),
     Help("5.0.0"),
     Spec("stream", InfoStream, -3, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
          {"key [FULL [COUNT count]]", "5.0.0", "O(1), and O(N) for N entries that FULL answers",
           "Describes the state of a stream."},
-         {.cost = NoCost}),
+         {.is_bounded = LacksFull, .cost = NoCost}),
 };
 
 constexpr CommandSpec kStreamGroupCommands[] = {
@@ -841,7 +853,7 @@ constexpr CommandSpec kStreamGroupCommands[] = {
          {"key group [[IDLE min-idle-time] start-id end-id count [consumer]]", "5.0.0",
           "O(log(N)+M) where M is the number of entries returned or left out",
           "Returns the pending entries of a consumer group, or a summary of them."},
-         {.tips = kAnyReply, .cost = NoCost}),
+         {.tips = kAnyReply, .is_bounded = AsksForFewPending, .cost = NoCost}),
 };
 
 }  // namespace

@@ -466,7 +466,7 @@ void Zrandmember(Context& ctx) {
   }
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const ZsetReader set(*object);
-  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+  if (AreManyPicks(ctx, *object, set.size(), count)) {
     if (!ctx.deferred->Accepts()) return;
     keyspace::ElementCursor held = HoldElements(ctx.keyspace, *object);
     return ctx.deferred->Add(

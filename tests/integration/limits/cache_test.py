@@ -126,7 +126,7 @@ def test_reads_of_large_values_share_the_commits_of_their_pipeline(client):
                      ("SADD", "few", "m1", "other"), ("RPUSH", "list", *many), ("SET", "n", 0)])
     short = [("XREVRANGE", "stream", "+", "-", "COUNT", 1), ("SINTER", "few", "set"), ("SUNION", "few", "few"),
              ("MGET", *range(100)), ("GEOSEARCH", "places", "FROMLONLAT", 14, 52, "BYRADIUS", 1, "km"),
-             ("HSCAN", "hash", 0), ("ZSCAN", "places", 0), ("LINDEX", "list", 1500), ("SCAN", 0),
+             ("HSCAN", "hash", 0), ("ZSCAN", "places", 0), ("LINDEX", "list", 1500),
              ("XREAD", "STREAMS", "stream", "1-2999"), ("OBJECT", "ENCODING", "hash")]
     deferred = [("XRANGE", "stream", "-", "+", "COUNT", 300), ("HSCAN", "hash", 0, "COUNT", 300), ("DUMP", "list"),
                 ("SSCAN", "set", 0, "COUNT", 300), ("LPOS", "list", 2999), ("ZRANGE", "places", 0, 299),
@@ -134,7 +134,22 @@ def test_reads_of_large_values_share_the_commits_of_their_pipeline(client):
     for read in short + deferred:
         alone = client.command(*read)
         replies, commits = commits_of(client, [("SET", "n", 1), read] * 20)
+        if read[0].endswith("SCAN"):  # A deferred scan has another order.
+            for _, elements in (alone, *replies[1::2]):
+                elements.sort()
         assert replies == ["OK", alone] * 20 and commits <= 10, read
+
+
+def test_a_long_read_that_cannot_be_deferred_is_not_left_to_the_applier(client):
+    client.pipeline([*(("XADD", "s", "*", "f", "x" * 100) for _ in range(2000)), ("XGROUP", "CREATE", "s", "g", 0),
+                     ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")])
+
+    def commits(*read):
+        return commits_of(client, [("INCR", "n"), read] * 20)[1]
+
+    assert commits("XPENDING", "s", "g", "-", "+", 10) <= 10 and commits("XINFO", "STREAM", "s") <= 10
+    assert commits("XPENDING", "s", "g", "IDLE", 10**9, "-", "+", 1) >= 20
+    assert commits("XINFO", "STREAM", "s", "FULL", "COUNT", 0) >= 20
 
 
 def test_a_deferred_read_does_not_see_the_later_writes_of_its_pipeline(client):
@@ -187,7 +202,8 @@ def test_scripts_from_one_template_share_the_commits_of_their_pipeline(start_nod
     client = start_node(options).client()
 
     def call(command, i):
-        return "EVAL", f"return redis.call('{command}', KEYS[1], 'it\\'s {chr(97 + i % 26)}' .. {i})", 1, "k"
+        word = chr(97 + i % 26) + chr(97 + i // 26)
+        return "EVAL", f"return redis.call([[{command}]], KEYS[1], 'it\\'s {word}' .. {i}) -- {word}", 1, "k"
 
     client.pipeline([call("RPUSH", 0), call("RPUSH", 1)])
     replies, commits = commits_of(client, [call("RPUSH", i) for i in range(2, 102)])
