@@ -24,6 +24,10 @@ using IsSparse = FunctionRef<bool(const void* block)>;
 // cursor, a checkpoint or another value shares.
 class Mover {
  public:
+  // Every step must declare the parts of all nested collections, such as the consumers of a group.
+  // If there are more collections than this, their contents stay where they are.
+  static constexpr size_t kNestedMax = 256;
+
   // The step ends after about `blocks` blocks.
   Mover(IsSparse is_sparse, size_t blocks) : is_sparse_(is_sparse), blocks_max_(blocks) {}
 

@@ -332,6 +332,7 @@ void Stream::Defrag(Mover& mover) {
     leaf_bytes_ += BytesOf(*own);
   });
   groups_.Defrag(mover, [&](Cow<StreamGroup>& group) { group.Defrag(mover); });
+  if (groups_.size() > Mover::kNestedMax) return;
   groups_.ForEachUnshared([&](Cow<StreamGroup>& group) {
     if (StreamGroup* const own = group.Unshared()) own->Defrag(mover);
   });

@@ -148,6 +148,7 @@ void StreamGroup::Defrag(Mover& mover) {
   run_starts_.Defrag(mover);
   numbers_.Defrag(mover);
   consumers_.Defrag(mover, [&](Cow<StreamConsumer>& consumer) { consumer.Defrag(mover); });
+  if (consumers_.size() > Mover::kNestedMax) return;
   consumers_.ForEachUnshared([&](Cow<StreamConsumer>& consumer) {
     if (StreamConsumer* const own = consumer.Unshared()) own->pending.Defrag(mover);
   });
