@@ -29,10 +29,9 @@ bool NeedsHealing(const Group& group) {
 
 // Returns an error if the node could not restart as a member, or takes part in another job.
 Status CheckAvailable(identity::Nodes& nodes, const identity::Surveyed& node) {
-  KIWI_ASSIGN_OR_RETURN(const std::string reply, nodes.Call(node.address, identity::ReadJob{}));
-  const std::optional<identity::JobStatus> status = Decode<identity::JobStatus>(reply);
-  if (status && status->job && identity::AwaitsJob(*node.view, *status->job))
-    return {StatusCode::kBusy, status->job->title + " is under way"};
+  KIWI_ASSIGN_OR_RETURN(const identity::JobStatus status, identity::AskForJob(nodes, node.address));
+  if (status.job && identity::AwaitsJob(*node.view, *status.job))
+    return {StatusCode::kBusy, status.job->title + " is under way"};
   return identity::SurveyRestart(nodes, node.address, /*needs_keys=*/false).status();
 }
 

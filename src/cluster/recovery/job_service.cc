@@ -12,7 +12,6 @@
 #include "cluster/recovery/plan.h"
 #include "datadir/data_dir.h"
 #include "datadir/small_file.h"
-#include "raft/identity/cache.h"
 #include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
 
@@ -70,12 +69,10 @@ Result<bool> HasSpread(identity::Nodes& nodes, const identity::Job& job) {
   for (const identity::JobPart& part : job.parts) {
     for (const Address& address : part.nodes) {
       if (address == job.parts.front().nodes.front()) continue;
-      const Result<std::string> reply = nodes.Call(address, identity::ReadJob{});
-      const auto status = reply.ok() ? Decode<identity::JobStatus>(*reply) : std::nullopt;
-      if (!status) {
+      const Result<identity::JobStatus> status = identity::AskForJob(nodes, address);
+      if (!status.ok()) {
         spread = Status(StatusCode::kBusy, address.ToString() + " does not answer");
-      } else if (status->job &&
-                 status->job->parts.front().generation() == job.parts.front().generation()) {
+      } else if (status->Holds(job)) {
         return true;
       } else if (spread.ok()) {
         spread = false;
@@ -340,9 +337,8 @@ Status JobService::Run(const std::shared_ptr<const Stored>& stored, size_t index
 // Returns the runner's activity. Returns nullopt if it no longer has the job, so that it will not
 // bring this node into the new generation.
 std::optional<Status> JobService::AskRunner(const Address& runner) {
-  const Result<std::string> reply = identity_.nodes().Call(runner, identity::ReadJob{});
-  const auto status = reply.ok() ? Decode<identity::JobStatus>(*reply) : std::nullopt;
-  if (!status)
+  const Result<identity::JobStatus> status = identity::AskForJob(identity_.nodes(), runner);
+  if (!status.ok())
     return Status(StatusCode::kBusy, runner.ToString() + " does not answer, or loads its data");
   if (!status->job) return std::nullopt;
   return Status(status->blocked ? StatusCode::kFailedPrecondition : StatusCode::kBusy,

@@ -399,9 +399,8 @@ std::string DescribeMoment(int64_t unix_ms) {
 // Describes the time until which a node is known to have all writes. Returns an empty string if the
 // node does not tell.
 std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
-  const Result<std::string> reply = nodes.Call(node, identity::ReadJob{});
-  const auto status = Decode<identity::JobStatus>(reply.ok() ? *reply : "");
-  if (!status || status->applied_unix_ms == 0) return {};
+  const Result<identity::JobStatus> status = identity::AskForJob(nodes, node);
+  if (!status.ok() || status->applied_unix_ms == 0) return {};
   return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
 }
 
@@ -1106,8 +1105,8 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
   std::string last;
   const auto on_obstacle = [&](const Obstacle& obstacle) {
     last = obstacle.text;
-    const bool hopeless = obstacle.blocked || (obstacle.silent && HasBegunEverywhere(nodes, *job));
-    return hopeless ? Status(StatusCode::kAborted, last) : Status();
+    const bool stuck = obstacle.blocked || (obstacle.silent && HasBegunEverywhere(nodes, *job));
+    return stuck ? Status(StatusCode::kAborted, last) : Status();
   };
   if (WatchJob(nodes, *job, {.timeout_ms = timeout_ms, .on_obstacle = on_obstacle}).ok()) {
     PrintRecovered(*job, job->parts.size() > 1 || (cluster.ok() && cluster->sharded()));

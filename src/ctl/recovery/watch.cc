@@ -34,11 +34,6 @@ std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
   return all;
 }
 
-// Ignores the revision, which only the runner of the revised part receives.
-bool HoldsJob(const identity::JobStatus& node, const identity::Job& job) {
-  return node.job && node.job->parts.front().generation() == job.parts.front().generation();
-}
-
 // Takes repeated looks at a job, and remembers when it last made progress.
 class JobWatcher {
  public:
@@ -62,7 +57,7 @@ class JobWatcher {
           !check_in && check.state != identity::State::kServing)
         check_in = Obstacle{.part = index, .text = check.reason};
       // The next command would mistake a job that is left on a node for its own.
-      if (std::ranges::any_of(statuses, [&job](const auto& node) { return HoldsJob(node, job); }))
+      if (std::ranges::any_of(statuses, [&job](const auto& node) { return node.Holds(job); }))
         leftover = Obstacle{.part = index, .text = "the nodes are removing the finished job"};
     }
     if (!first) first = std::move(check_in ? check_in : leftover);
@@ -96,7 +91,7 @@ class JobWatcher {
                                               const recovery::Group& group,
                                               const identity::JobStatus& runner) {
     const identity::JobPart& part = job.parts[index];
-    const bool is_current = HoldsJob(runner, job);
+    const bool is_current = runner.Holds(job);
     if (is_current && runner.blocked) return Obstacle{index, runner.activity, /*blocked=*/true};
     std::optional<Obstacle> found;
     for (const identity::Surveyed& node : group.nodes) {

@@ -25,8 +25,10 @@ Status RequireVoters(std::span<const Surveyed> nodes, const raft::Membership& gr
     const bool may_vote = !voters_known || std::ranges::binary_search(group.voters, member.id) ||
                           std::ranges::binary_search(group.voters_outgoing, member.id);
     const auto answers = [&member](const Surveyed& node) { return AnswersFor(node, member); };
-    if (may_vote && std::ranges::none_of(nodes, answers))
-      return {StatusCode::kBusy, AddressOf(member).ToString() + " does not answer"};
+    if (!may_vote || std::ranges::any_of(nodes, answers)) continue;
+    const auto asked = std::ranges::find(nodes, AddressOf(member), &Surveyed::address);
+    return {StatusCode::kBusy, AddressOf(member).ToString() + " does not answer" +
+                                   (asked == nodes.end() ? "" : " (" + asked->error + ")")};
   }
   return {};
 }
@@ -63,10 +65,6 @@ Result<Healing> PlanHealing(std::span<const Surveyed> nodes, const raft::Members
   // A node finds its part of a job by the address that it announces itself.
   for (Surveyed& node : plan.initial_members) node.address = AddressOf(node.view->self);
   return Healing{.request = std::move(request), .plan = std::move(plan)};
-}
-
-bool IsHealingJob(const Job& job) {
-  return job.automatic && job.parts.front().request.source == Source::kNothing;
 }
 
 bool AwaitsJob(const NodeView& node, const Job& job) {

@@ -39,7 +39,6 @@ struct Healing {
 Result<Healing> PlanHealing(std::span<const Surveyed> nodes, const raft::Membership& known,
                             Entropy entropy);
 
-bool IsHealingJob(const Job& job);
 // Returns true if `node`, which holds `job`, still expects it to start a generation. No healing job
 // may be planned for the node meanwhile, or it could replace an operator's restore.
 bool AwaitsJob(const NodeView& node, const Job& job);

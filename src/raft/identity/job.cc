@@ -127,6 +127,13 @@ std::optional<size_t> Job::PartOf(const Address& address) const {
   return std::nullopt;
 }
 
+Result<JobStatus> AskForJob(Nodes& nodes, const Address& address) {
+  KIWI_ASSIGN_OR_RETURN(const std::string reply, nodes.Call(address, ReadJob{}));
+  std::optional<JobStatus> status = Decode<JobStatus>(reply);
+  if (!status) return Status(StatusCode::kSerialization, "a job's status is malformed");
+  return *std::move(status);
+}
+
 JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan) {
   JobPart part = {.request = request,
                   .fence = {plan.record.membership, plan.ended},
@@ -209,8 +216,7 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
                                .initial_members = std::move(surveyed),
                                .lost_with = part.lost_with};
   const auto check_and_prepare = [&](RecoveryPlan& frozen) -> Status {
-    if (job.automatic && part.request.source != Source::kNothing)
-      KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
+    if (job.automatic && !IsHealingJob(job)) KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
     return prepare(frozen);
   };
   KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan,

@@ -46,7 +46,7 @@ struct Job {
   std::vector<JobPart> parts;  // In the order of the shards.
   uint64_t revision = 0;       // Increases when kiwi-ctl has staged a part's file again.
   std::string title;           // For operators, such as "the restore from /backup/monday".
-  bool automatic = false;      // The nodes have planned it (MayRecoverAutomatically).
+  bool automatic = false;      // The nodes have planned it (MayRecoverAutomatically, cache.h).
   std::string context;         // Input for the `prepare` function of AdvancePart.
 
   // Returns the index of the part that includes the node at `address`.
@@ -61,6 +61,11 @@ struct Job {
   }
 };
 
+// Returns true if the job starts a cache again without keys (cache.h).
+inline bool IsHealingJob(const Job& job) {
+  return job.automatic && job.parts.front().request.source == Source::kNothing;
+}
+
 // The answer to ReadJob.
 struct JobStatus {
   std::optional<Job> job;
@@ -71,11 +76,18 @@ struct JobStatus {
   uint64_t expected_bytes = 0;  // and an estimate of its size.
   int64_t applied_unix_ms = 0;  // The time of the last write that the node has applied, or 0.
 
+  // Ignores the revision, which only the runner of the revised part receives.
+  bool Holds(const Job& other) const {
+    return job && job->parts.front().generation() == other.parts.front().generation();
+  }
   static auto Fields(auto& s) {
     return std::tie(s.job, s.activity, s.blocked, s.data_bytes, s.received_bytes, s.expected_bytes,
                     s.applied_unix_ms);
   }
 };
+
+// Sends ReadJob to a node. Returns the call's error, or kSerialization for a malformed answer.
+Result<JobStatus> AskForJob(Nodes& nodes, const Address& address);
 
 // Returns the part that carries out `plan`, with the addresses at which its nodes were surveyed.
 JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan);
