@@ -108,7 +108,7 @@ function(kiwi_embed_files target name)
 endfunction()
 
 # The libraries, in the order of README.md. Each links only libraries above it.
-kiwi_library(base HOT . COLD build health/ host log process metrics/report scheduler/scaler
+kiwi_library(base HOT . COLD build health/ host log memory_usage process metrics/report scheduler/scaler
              LIBRARIES deps::concurrentqueue deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::prometheus
                        deps::spdlog deps::xxhash Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
@@ -138,12 +138,12 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lu
                _Z9luaH_getnP5Table)
   target_link_options(kiwi_commands INTERFACE LINKER:--wrap=${symbol})
 endforeach()
-kiwi_library(raft HOT . COLD identity/ core/confchange core/invariants log/open_log node/entry_trace
+kiwi_library(raft HOT . COLD identity/ core/confchange core/invariants log/cache_log log/open_log node/entry_trace
                              node/node_options snapshot/ transport/call_hub transport/handshake
              LIBRARIES kiwi_net deps::lz4)
 kiwi_library(datadir LIBRARIES kiwi_commands kiwi_raft)
 kiwi_library(clients HOT . COLD sentinel/ replicas/commands replicas/data_file LIBRARIES kiwi_datadir)
-kiwi_library(request HOT . COLD engine memory/client_evictor memory/usage request_path LIBRARIES kiwi_clients)
+kiwi_library(request HOT . COLD engine memory/client_evictor request_path LIBRARIES kiwi_clients)
 kiwi_library(cluster HOT shards/log/migration_log shards/migration/key_reader LIBRARIES kiwi_request)
 kiwi_library(backup LIBRARIES kiwi_cluster deps::curl deps::expat)
 kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)

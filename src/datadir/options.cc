@@ -43,6 +43,7 @@ raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options) {
   log.backend.background_threads = options.background_threads;
   log.backend.fault_fs = options.fault_fs;
   log.cache_bytes = options.log_cache_bytes;
+  log.scratch_dir = options.dir;
   log.keys = options.keys;
   log.segment_bytes =
       std::clamp(std::min(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint,

@@ -4,6 +4,7 @@
 #include <string>
 #include <utility>
 
+#include "base/memory_usage.h"
 #include "base/process.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -11,7 +12,6 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "monitoring/services.h"
-#include "request/memory/usage.h"
 
 namespace kiwi::monitoring {
 

@@ -18,9 +18,9 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/memory_usage.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/script_call.h"
-#include "request/memory/usage.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {

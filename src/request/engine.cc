@@ -51,8 +51,8 @@ void AdaptToLog(const datadir::DataDirOptions& options, bool on_disk, raft::Node
   node->fsync = raft::FsyncMode::kNo;
   // Entries that are queued for a stalled member stay in memory after the log has dropped them.
   node->core.max_inflight_bytes =
-      std::clamp(node->checkpoints.log_max_bytes / 2, node->core.max_message_bytes,
-                 node->core.max_inflight_bytes);
+      std::clamp(std::min(node->checkpoints.log_max_bytes / 2, 2 * node->log_tail_bytes),
+                 node->core.max_message_bytes, node->core.max_inflight_bytes);
 }
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {

@@ -4,20 +4,21 @@
 #include <optional>
 #include <string>
 
+#include "base/memory_usage.h"
 #include "datadir/options.h"
 #include "raft/node/node_options.h"
-#include "request/memory/usage.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::server {
 namespace {
 
 constexpr uint64_t kProgramBytes = 32 << 20;
+constexpr uint64_t kDataMax = uint64_t{1}
+                              << 50;  // Keeps a derived value within its option's range.
 
 }  // namespace
 
-// The remaining third is for the log of a member that catches up, which may take an eighth of the
-// limit, for the clients' buffers, and for the allocator's slack.
+// The remaining third is for the log, the clients' buffers and the allocator's slack.
 uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint) {
   const uint64_t usable = limit_bytes - std::min(kProgramBytes, limit_bytes / 2);
   return usable / 3 * (holds_checkpoint ? 1 : 2);
@@ -27,17 +28,29 @@ std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::
   const datadir::DataDirOptions disk = config::ReadValues(datadir::DataDirRows, values);
   if (!disk.cache_mode()) return {};
   std::vector<config::DerivedDefault> defaults = {{"maxmemory-policy", "allkeys-lrfu"}};
-  // cgroup v1 shows a huge number if there is no limit.
   const std::optional<uint64_t> limit = memory::CgroupLimitBytes();
-  if (!limit || *limit >= memory::PhysicalBytes()) return defaults;
-
+  // cgroup v1 shows a huge number if there is no limit.
+  const bool contained = limit && *limit < memory::PhysicalBytes();
   const bool has_peers = values[config::IndexOf("raft.port")].number != 0;
-  const bool holds_checkpoint = has_peers && storage::ScratchTakesMemory(disk.dir);
-  defaults.push_back({"maxmemory", std::to_string(CacheMaxmemory(*limit, holds_checkpoint))});
-  // The limit of the log may not be below these two options.
+  const bool scratch_in_memory = has_peers && storage::ScratchTakesMemory(disk.dir);
+  auto data_bytes = static_cast<uint64_t>(values[config::IndexOf("maxmemory")].number);
+  if (contained) {
+    const uint64_t derived = CacheMaxmemory(*limit, scratch_in_memory);
+    defaults.push_back({"maxmemory", std::to_string(derived)});
+    if (data_bytes == 0) data_bytes = derived;
+    // When the size of the values changes, sparse pages can take as much memory as the data.
+    defaults.push_back({"storage.activedefrag", "yes"});
+    defaults.push_back({"storage.active-defrag-ignore-bytes", std::to_string(*limit / 32 + 1)});
+  }
+  // Half of the log's limit must hold the writes that arrive while a member copies the data.
   const raft::NodeOptions node = config::ReadValues(raft::NodeRows, values);
+  const uint64_t wanted =
+      contained && scratch_in_memory
+          ? *limit / 4
+          : std::max(node.checkpoints.log_max_bytes, 2 * std::min(data_bytes, kDataMax));
+  // The limit of the log may not be below these two options.
   const auto log_bytes =
-      std::max<uint64_t>({*limit / 4, node.checkpoints.growth_bytes, node.max_entry_bytes});
+      std::max<uint64_t>({wanted, node.checkpoints.growth_bytes, node.max_entry_bytes});
   defaults.push_back({"raft.log-max-bytes", std::to_string(log_bytes)});
   return defaults;
 }

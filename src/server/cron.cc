@@ -2,9 +2,9 @@
 
 #include <string>
 
+#include "base/memory_usage.h"
 #include "request/engine.h"
 #include "request/internal_write.h"
-#include "request/memory/usage.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 

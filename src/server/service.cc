@@ -19,8 +19,8 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/memory_usage.h"
 #include "config/file.h"
-#include "request/memory/usage.h"
 
 namespace kiwi::server {
 namespace {

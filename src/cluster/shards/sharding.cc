@@ -12,6 +12,7 @@
 #include <thread>
 #include <tuple>
 
+#include "base/memory_usage.h"
 #include "cluster/shards/core/report.h"
 #include "cluster/shards/log/shard_state.h"
 #include "cluster/shards/plan/snapshot.h"
@@ -19,7 +20,6 @@
 #include "config/config.h"
 #include "datadir/options.h"
 #include "request/engine.h"
-#include "request/memory/usage.h"
 #include "request/request_path.h"
 #include "storage/fs/filesystem.h"
 

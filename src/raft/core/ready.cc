@@ -10,7 +10,7 @@ namespace kiwi::raft {
 namespace {
 
 // Bytes that each entry adds to applying_bytes_, in addition to its payload.
-constexpr uint64_t kEntryOverhead = 64;
+constexpr uint64_t kApplyChargePerEntry = 64;
 
 }  // namespace
 
@@ -96,7 +96,7 @@ void Core::TakeCommitted(Ready* ready) {
     return;
   }
   uint64_t bytes = 0;
-  for (const Entry& e : ready->committed_entries) bytes += e.bytes().size() + kEntryOverhead;
+  for (const Entry& e : ready->committed_entries) bytes += e.bytes().size() + kApplyChargePerEntry;
   handed_out_ += ready->committed_entries.size();
   applying_.push_back({handed_out_, bytes});
   applying_bytes_ += bytes;

@@ -20,6 +20,9 @@
 
 namespace kiwi::raft {
 
+// The approximate memory that an entry takes besides its payload, in bytes.
+inline constexpr uint64_t kEntryOverhead = 128;
+
 inline constexpr uint64_t kNoLimit = std::numeric_limits<uint64_t>::max();
 
 struct InitialState {
@@ -96,6 +99,8 @@ class Storage : public LogReader {
   virtual uint64_t BytesOnDisk(LogIndex /*lo*/, LogIndex /*hi*/, uint64_t /*max_bytes*/) const {
     return 0;
   }
+  // Returns the payload bytes of the entries that are kept in memory.
+  virtual uint64_t CachedBytes() const { return SizeBytes(); }
   // Frees the copies in memory of the entries up to `index`, if they can be read from disk instead.
   // May run concurrently with a mutation.
   virtual void ReleaseCache(LogIndex /*index*/) {}

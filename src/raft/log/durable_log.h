@@ -72,8 +72,7 @@ class DurableLog : public Storage {
   // of the remaining entries is damaged.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
-  // Returns the payload bytes of the entries that are kept in memory.
-  uint64_t CachedBytes() const KIWI_EXCLUDES(mu_) {
+  uint64_t CachedBytes() const final KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
     return state_.cache_bytes();
   }

@@ -7,8 +7,8 @@
 #include <utility>
 #include <vector>
 
+#include "raft/log/cache_log.h"
 #include "raft/log/log_storage.h"
-#include "raft/log/memory_log.h"
 #include "raft/log/segment_log.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
@@ -46,8 +46,10 @@ Status CheckEngine(const storage::BackendOptions& options) {
 }  // namespace
 
 Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options) {
-  if (options.backend.name == kMemoryEngine)
-    return std::unique_ptr<DurableLog>(std::make_unique<MemoryLog>());
+  if (options.backend.name == kMemoryEngine) {
+    return std::unique_ptr<DurableLog>(std::make_unique<CacheLog>(
+        options.cache_bytes, storage::OpenScratchFiles(options.scratch_dir), options.keys));
+  }
   KIWI_RETURN_IF_ERROR(CheckEngine(options.backend));
   if (options.backend.name == kSegmentsEngine) {
     KIWI_ASSIGN_OR_RETURN(std::unique_ptr<SegmentLog> log,

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <string>
 
 #include "base/status.h"
 #include "raft/log/durable_log.h"
@@ -18,6 +19,7 @@ struct OpenLogOptions {
   // Set this if the folder has held a log before. If that log is missing, the `segments` engine
   // then returns kCorruption instead of creating a new one.
   bool must_exist = false;
+  std::string scratch_dir;  // for storage::OpenScratchFiles (`memory` engine only)
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 

@@ -21,12 +21,13 @@ constexpr int64_t kTurnNs = 100'000'000;
 constexpr int64_t kSyncIntervalNs = 1'000'000'000;
 // Maximum time by which group commit delays a sync to collect more writes.
 constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
+// A larger write takes time by its size rather than by its sync. A delay would then save little,
+// and would keep the disk idle while the clients send.
+constexpr uint64_t kGroupCommitBytesMax = 64 << 10;
 constexpr int64_t kRepairWaitNs = 3'000'000'000;
 // A compaction that takes this long logs a warning, because it blocks writes.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr int64_t kHoldLogIntervalMs = 10'000;
-// The approximate memory that an entry takes besides its payload.
-constexpr uint64_t kMemoryPerEntryBytes = 128;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
 // Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still
@@ -127,7 +128,7 @@ void LogPersister::Drive(Owner owner) {
   const int64_t turn_end_ns = on_log_thread ? parts_.clock->MonotonicNs() + kTurnNs : 0;
 
   for (;;) {
-    if (!by_proposer || !options_.log_on_disk) Compact();
+    if (!by_proposer || CompactsWithoutBlocking()) Compact();
     if (parts_.driver->storage_failed()) return writer.Release();
     if (repair_waits_.load(std::memory_order_relaxed)) return writer.Release();
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
@@ -143,13 +144,14 @@ void LogPersister::Drive(Owner owner) {
       continue;
     }
     const bool sync = writer.mode() == FsyncMode::kAlways || work->must_sync;
+    const uint64_t bytes = work->entry_bytes();
     if (!Write(std::move(*work), sync)) return;
     --writes_left;
     if (!sync || writer.quick()) continue;
     // The sync was slow, so an inline caller stops here and leaves further writes to the log
     // thread.
     if (limits.inline_caller) writes_left = 0;
-    if (on_log_thread && peers_ == nullptr) DelayForGroupCommit();
+    if (on_log_thread && peers_ == nullptr && bytes < kGroupCommitBytesMax) DelayForGroupCommit();
   }
 }
 
@@ -271,6 +273,19 @@ std::vector<LogPersister::Hold> LogPersister::FindHolds() const {
   return holds;
 }
 
+// A compaction waits for the readers of entries that are on a disk.
+bool LogPersister::CompactsWithoutBlocking() const {
+  return !options_.log_on_disk && compaction_due_.load() &&
+         parts_.log->CachedBytes() == parts_.log->SizeBytes();
+}
+
+bool LogPersister::SpillLags() const {
+  constexpr uint64_t kTailsInMemoryMax = 16;
+  return !options_.log_on_disk &&
+         parts_.log->CachedBytes() > std::max(kTailsInMemoryMax * options_.log_tail_bytes,
+                                              parts_.checkpoints->log_bytes_max() / 8);
+}
+
 LogIndex LogPersister::IndexBeforeTail() const {
   if (options_.log_on_disk || peers_ == nullptr) return kNoLimit;
   LogIndex replicated = 0;
@@ -281,16 +296,13 @@ LogIndex LogPersister::IndexBeforeTail() const {
   const Storage& log = *parts_.log;
   const LogIndex first = log.FirstIndex();
   const LogIndex end = log.LastIndex() + 1;
-  const uint64_t payload = log.SizeBytes();
-  const uint64_t memory = payload + (end - first) * kMemoryPerEntryBytes;
+  const uint64_t memory = log.SizeBytes() + (end - first) * kEntryOverhead;
   // The tail must leave room for new entries.
   const uint64_t tail = std::min(options_.log_tail_bytes, parts_.checkpoints->log_bytes_max() / 4);
   if (memory <= tail) return replicated;
-  const auto surplus =
-      static_cast<uint64_t>(static_cast<double>(payload) * static_cast<double>(memory - tail) /
-                            static_cast<double>(memory));
-  const Result<std::vector<Entry>> oldest = log.Entries(first, end, surplus);
-  return oldest.ok() ? std::max(replicated, oldest->back().index) : replicated;
+  // The surplus assumes entries of equal size, so drop only half of it in each compaction.
+  const uint64_t surplus = end - first - tail * (end - first) / memory;
+  return std::max(replicated, first - 1 + (surplus + 1) / 2);
 }
 
 Status LogPersister::RemoveUnheld(LogIndex checkpoint) {
@@ -303,7 +315,7 @@ Status LogPersister::RemoveUnheld(LogIndex checkpoint) {
     if (hold.index >= checkpoint) break;
     KIWI_RETURN_IF_ERROR(remove(hold.index));
     const uint64_t bytes = log.SizeBytes();
-    if (bytes <= hold.log_bytes_max) {
+    if (bytes <= hold.log_bytes_max && !SpillLags()) {
       excess_bytes_ = bytes - std::min(bytes, parts_.checkpoints->log_bytes_max() / 2);
       return {};
     }

@@ -173,6 +173,9 @@ class LogPersister {
   void NoteLogSize();
   // Returns the holds that the log can still serve, by ascending index.
   std::vector<Hold> FindHolds() const;
+  bool CompactsWithoutBlocking() const;
+  // Returns true if a log in memory has too many entries that it could not spill to scratch files.
+  bool SpillLags() const;
   // Returns the last index before the tail that a log in memory keeps, or kNoLimit for no tail.
   LogIndex IndexBeforeTail() const;
   // Removes the entries up to `checkpoint` that are not held. The caller must own the log.

@@ -43,9 +43,8 @@ config::Rows NodeRows(NodeOptions& o) {
             "a checkpoint. Writes slow down if a checkpoint would not finish before that size. "
             "They are refused at that size if checkpoints fail, because only a checkpoint shortens "
             "the log. While a member catches up, the log may reach twice that size if the disk has "
-            "room. With storage.backend memory, a node keeps half of this size in memory for a "
-            "member "
-            "that is catching up, and the default is a quarter of the container's memory limit."),
+            "room. With storage.backend memory, a node keeps up to half of this size in scratch "
+            "files for such a member, and the default follows maxmemory (docs/guides/cache.md)."),
       Bytes("raft.max-entry-bytes", &o.max_entry_bytes, kFromField, 4096, kBatchBytesMax, 0,
             "Maximum size of an entry that combines several commands. A larger command gets an "
             "entry of its own.")

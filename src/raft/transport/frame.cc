@@ -127,7 +127,7 @@ constexpr int kSkipIncompressible = 15;
 // Maximum size of an encoded entry's header: term, index, type and length.
 constexpr size_t kEntryHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
 // Counted for each entry against the size limit, because even an empty entry costs memory.
-constexpr size_t kEntryOverhead = 64;
+constexpr size_t kWireChargePerEntry = 64;
 // AppendPiece reserves up to this many bytes in advance. Beyond that, it reserves only in
 // proportion to the data already received.
 constexpr size_t kFreeRoom = 1 << 20;
@@ -266,7 +266,7 @@ Status EntriesReader::TakeHead(std::string_view* bytes) {
     return Status::Ok();
   }
   if (type > static_cast<uint8_t>(EntryType::kConfChange)) return Corrupt();
-  bytes_ += kEntryOverhead;
+  bytes_ += kWireChargePerEntry;
   if (length > bytes_max_ || bytes_ + length > bytes_max_) {
     return Status(StatusCode::kCorruption, "an append message exceeds the limit of " +
                                                std::to_string(bytes_max_) + " bytes");

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/memory_usage.h"
 #include "request/engine.h"
-#include "request/memory/usage.h"
 
 namespace kiwi::memory {
 namespace {

@@ -9,15 +9,18 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
 #include <functional>
 #include <map>
+#include <optional>
 #include <span>
 #include <utility>
 
+#include "base/memory_usage.h"
 #include "base/mutex.h"
 #include "storage/fs/filesystem.h"
 
@@ -232,30 +235,38 @@ class MemoryFile final : public UnnamedFile {
   std::string bytes_;
 };
 
+// The size of all scratch files that take memory.
+std::atomic<uint64_t> g_scratch_memory_bytes{0};
+
 class ScratchFile final : public UnnamedFile {
  public:
+  ~ScratchFile() override {
+    if (takes_memory_) g_scratch_memory_bytes -= size_;
+  }
   // Call once, before any other method.
   Status Create(const std::string& preferred) {
-    const char* const from_environment = std::getenv("TMPDIR");
-    for (const char* const directory : {preferred.c_str(), from_environment, "/var/tmp", "/tmp"}) {
-      if (directory == nullptr) continue;
-      fd_.Reset(open(directory, O_TMPFILE | O_EXCL | O_RDWR | O_CLOEXEC, 0600));
-      if (fd_.get() < 0) continue;
-      description_ = std::string("a scratch file in ") + directory;
-      return {};
+    // No file gets much larger than the data, and a checkpoint gets nearly as large.
+    if (!CreateOnDisk(preferred, memory::PrivateBytes()) && !CreateOnDisk(preferred, 0)) {
+      description_ = "a scratch file in memory";
+      fd_.Reset(memfd_create("kiwi-scratch", MFD_CLOEXEC));
+      if (fd_.get() < 0) return FileError("create", description_);
     }
-    description_ = "a scratch file in memory";
-    fd_.Reset(memfd_create("kiwi-scratch", MFD_CLOEXEC));
-    return fd_.get() >= 0 ? Status() : FileError("create", description_);
+    takes_memory_ = System().f_type == TMPFS_MAGIC;
+    if (takes_memory_) memory_limit_ = memory::CgroupLimitBytes();
+    return {};
   }
-  bool TakesMemory() const {
-    struct statfs system{};
-    return fstatfs(fd_.get(), &system) == 0 && system.f_type == TMPFS_MAGIC;
-  }
+  bool takes_memory() const { return takes_memory_; }
 
   Status Append(std::string_view bytes) override {
+    // The kernel would kill the process instead of failing the write.
+    if (memory_limit_ && memory::PrivateBytes() + g_scratch_memory_bytes + bytes.size() >
+                             *memory_limit_ - *memory_limit_ / 8) {
+      return {StatusCode::kNoSpace,
+              description_ + " would exceed the container's memory limit; set dir to a disk"};
+    }
     KIWI_RETURN_IF_ERROR(WriteAll(fd_.get(), bytes, description_));
     size_ += bytes.size();
+    if (takes_memory_) g_scratch_memory_bytes += bytes.size();
     return {};
   }
   uint64_t size() const override { return size_; }
@@ -264,9 +275,36 @@ class ScratchFile final : public UnnamedFile {
   }
 
  private:
+  struct statfs System() const {
+    struct statfs system{};
+    (void)fstatfs(fd_.get(), &system);
+    return system;
+  }
+  bool CreateOnDisk(const std::string& preferred, uint64_t free_bytes_min) {
+    bool passed_over = false;
+    const char* const from_environment = std::getenv("TMPDIR");
+    for (const char* const directory : {preferred.c_str(), from_environment, "/var/tmp", "/tmp"}) {
+      if (directory == nullptr) continue;
+      fd_.Reset(open(directory, O_TMPFILE | O_EXCL | O_RDWR | O_CLOEXEC, 0600));
+      if (fd_.get() < 0) continue;
+      const struct statfs system = System();
+      if (system.f_bavail * static_cast<uint64_t>(system.f_bsize) < free_bytes_min) {
+        passed_over = true;
+        continue;
+      }
+      // A tmpfs is no substitute for a small disk, because its free space is not really ours.
+      if (passed_over && system.f_type == TMPFS_MAGIC) continue;
+      description_ = std::string("a scratch file in ") + directory;
+      return true;
+    }
+    return false;
+  }
+
   Descriptor fd_;
   std::string description_;  // for error messages
   uint64_t size_ = 0;
+  bool takes_memory_ = false;
+  std::optional<uint64_t> memory_limit_;  // Set if the file counts towards a cgroup's limit.
 };
 
 // Keeps a file alive for one writer or reader.
@@ -352,7 +390,7 @@ std::unique_ptr<Files> OpenScratchFiles(std::string directory) {
 
 bool ScratchTakesMemory(const std::string& directory) {
   ScratchFile file;
-  return !file.Create(directory).ok() || file.TakesMemory();
+  return !file.Create(directory).ok() || file.takes_memory();
 }
 
 Result<std::string> FileReader::ReadUpTo(uint64_t offset, size_t size) const {

@@ -488,6 +488,7 @@ std::vector<Kind> Kinds() {
           // memory.
           {"OnRocksDbSmallCache", "rocksdb", 25},
           {"OnLevelDbNoCache", "leveldb", 0},
+          {"OnMemoryThatSpills", "memory", 0},
           {"OnSegmentsNoCache", "segments", 0},
           // Each segment holds a few frames, or one that is larger than usual.
           {"OnSmallSegments", "segments", 25, 8192}};

@@ -1,4 +1,4 @@
-#include "request/memory/usage.h"
+#include "base/memory_usage.h"
 
 #include <gtest/gtest.h>
 

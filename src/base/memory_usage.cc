@@ -1,4 +1,4 @@
-#include "request/memory/usage.h"
+#include "base/memory_usage.h"
 
 #include <malloc.h>
 #include <sys/sysinfo.h>
@@ -8,8 +8,6 @@
 #include <cstddef>
 #include <fstream>
 #include <string>
-
-#include "storage/fs/filesystem.h"
 
 // These weak symbols are null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl are built
 // without it.
@@ -91,11 +89,11 @@ namespace {
 // its ancestors. The value "max" means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
-  for (;; group = storage::ParentPath(group)) {
+  for (;; group.resize(group.rfind('/'))) {
     if (uint64_t bytes = 0; std::ifstream(mount + group + "/" + file) >> bytes) {
       *limit = std::min(bytes, limit->value_or(bytes));
     }
-    if (group.size() <= 1) return;
+    if (group.find('/') == std::string::npos) return;
   }
 }
 
