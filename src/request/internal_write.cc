@@ -102,6 +102,15 @@ void InternalWrite::Propose(raft::Node& node, scheduler::Priority priority, int 
   node.Propose(write.release());
 }
 
+void InternalWrite::ProposeRemoval(raft::Node& node, scheduler::Priority priority, int db,
+                                   std::vector<std::string> args, uint64_t bytes, Done done) {
+  constexpr uint64_t kFastRemovalBytesMax = 256 << 10;
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(priority, db, std::move(args), std::move(done)));
+  write->slow_ = bytes > kFastRemovalBytesMax;
+  node.Propose(write.release());
+}
+
 void InternalWrite::ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
                                 std::vector<std::string> args, Done done) {
   auto write = std::unique_ptr<InternalWrite>(

@@ -106,6 +106,10 @@ class InternalWrite final : public raft::Proposal {
   // write, such as which keys to expire. Call Node::Kick once after a series of calls.
   static void Propose(raft::Node& node, scheduler::Priority priority, int db,
                       const std::vector<std::string>& args, Done done);
+  // Like Propose, for the removal of expired or evicted keys that take `bytes`. A small removal is
+  // not slow, so it does not take the other writes of its entry from a net loop to a worker.
+  static void ProposeRemoval(raft::Node& node, scheduler::Priority priority, int db,
+                             std::vector<std::string> args, uint64_t bytes, Done done);
   // Proposes a bulk write, which lets other writes go first. `growth` is the memory that it adds,
   // in bytes. Call Node::WakeLog once after a series of calls.
   static void ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
@@ -133,7 +137,7 @@ class InternalWrite final : public raft::Proposal {
   // --- raft::Proposal ---
   std::string_view records() const override { return record_; }
   scheduler::Priority priority() const override { return priority_; }
-  bool slow() const override { return true; }
+  bool slow() const override { return slow_; }
   bool has_client() const override { return false; }
   bool WantsRetry() const override { return retries_; }
   bool bulk() const override { return bulk_; }
@@ -155,6 +159,7 @@ class InternalWrite final : public raft::Proposal {
   // Both null unless ProposeGuarded has set them.
   ClientWriteScope* client_ = nullptr;
   uint64_t* user_digest_ = nullptr;
+  bool slow_ = true;
   bool retries_ = false;
   bool bulk_ = false;
   uint64_t growth_ = 0;

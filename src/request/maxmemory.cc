@@ -80,14 +80,17 @@ constexpr size_t kKeysPerDraw = 32;
 constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
 constexpr size_t kSampleBytesMax = 256 << 10;
 constexpr int kFruitlessSamplesMax = 16;
-constexpr int64_t kEvictNs = 1'000'000;
+constexpr int64_t kEvictNs = 2'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// Returns the headroom: background eviction starts at maxmemory - headroom / 2, and stops at
-// maxmemory - headroom. Returns 0 for a limit below 1 MB, because write reservations would use up
-// most of such a small headroom.
+// EvictAhead frees at least this much at a time, because a round has a fixed cost.
+constexpr uint64_t kRoundBytesMin = 64 << 10;
+
+// Returns the memory that EvictAhead keeps free, so that a burst of writes need not wait for it.
+// Returns 0 for a limit below 1 MB, because write reservations would use up most of such a small
+// headroom.
 uint64_t Headroom(uint64_t limit) {
-  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
+  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 64, 4 << 20);
 }
 
 uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options, uint32_t now_s) {
@@ -111,18 +114,14 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
 }
 
 keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
-  return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly};
+  return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly,
+          ThreadMayBlock()};
 }
 
 }  // namespace
 
 Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats)
-    : keyspace_(keyspace),
-      node_(node),
-      budget_(budget),
-      stats_(stats),
-
-      random_(EntropySeed()) {}
+    : keyspace_(keyspace), node_(node), budget_(budget), stats_(stats), random_(EntropySeed()) {}
 
 uint64_t Evictor::limit() const {
   return static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
@@ -138,8 +137,9 @@ bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 
 
 bool Evictor::NearLimit() const {
   const uint64_t bytes = limit();
-  return enabled() && budget_->Spare(bytes) <= Headroom(bytes) &&
-         budget_->Missing(bytes - Headroom(bytes) / 2, 0) != 0;
+  const uint64_t headroom = Headroom(bytes);
+  return enabled() && budget_->Spare(bytes) <= headroom &&
+         budget_->Missing(bytes - headroom, 0) > std::min(headroom / 2, kRoundBytesMin);
 }
 
 Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
@@ -153,12 +153,13 @@ Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
 }
 
 bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
-  MutexLock lock(mu_);
   const uint64_t limit_bytes = limit();
-  if (limit_bytes == 0) return false;
+  if (limit_bytes == 0 || !mu_.TryLock()) return false;
   const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
   const uint64_t owed = missing - std::min(missing, expired_bytes);
-  return Evict(0, owed, on_reply).bytes < owed;
+  const uint64_t freed = Evict(0, owed, on_reply).bytes;
+  mu_.Unlock();
+  return freed < owed;
 }
 
 Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
@@ -173,8 +174,7 @@ Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const On
     outcome.bytes += bytes;
     fruitless = bytes == 0 ? fruitless + 1 : 0;
     outcome.exhausted = fruitless == kFruitlessSamplesMax;
-    if (bytes != 0 && outcome.bytes >= bytes_min && Ticks::ToNs(begin, Ticks::Now()) > kEvictNs)
-      break;
+    if (outcome.bytes >= bytes_min && Ticks::ToNs(begin, Ticks::Now()) > kEvictNs) break;
   }
   return outcome;
 }
@@ -184,7 +184,7 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   uint64_t total = 0;
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
-    total += keyspace_->CountKeys(stripe, IsVolatile(policy));
+    if (lock.held()) total += keyspace_->CountKeys(stripe, IsVolatile(policy));
     totals[static_cast<size_t>(stripe)] = total;
   }
   return totals;
@@ -197,13 +197,14 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
   std::vector<Candidate> sample;
   sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
-  std::string& names = names_;
+  std::string names = std::move(names_);  // The analysis of locks cannot see into the lambda.
   for (int draw = 0;
        draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
        ++draw) {
     const auto stripe = static_cast<int>(
         std::ranges::upper_bound(totals, random_.Below(totals.back())) - totals.begin());
     const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    if (!lock.held()) continue;
     const KeyspaceOptions& options = keyspace_->options();
     keyspace_->SampleKeys(
         stripe, kKeysPerDraw, IsVolatile(policy), random_,
@@ -214,6 +215,7 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
           names.append(object.key());
         });
   }
+  names_ = std::move(names);
   return sample;
 }
 
@@ -246,7 +248,10 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
       if (!chosen_.insert(hash).second) continue;
       Record& record = by_db[victim.db];
-      if (record.args.empty()) record.args = {std::string(commands::kEvictCommand), chosen_at};
+      if (record.args.empty()) {
+        record.args.reserve(2 + left);
+        record.args = {std::string(commands::kEvictCommand), chosen_at};
+      }
       record.args.emplace_back(key);
       record.hashes.push_back(hash);
       record.bytes += victim.bytes;
@@ -267,7 +272,8 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
       if (on_reply) on_reply(result);
     };
-    InternalWrite::Propose(*node_, scheduler::Priority::kHigh, db, record.args, std::move(done));
+    InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, std::move(record.args),
+                                  record.bytes, std::move(done));
   }
   return bytes;
 }
@@ -491,7 +497,10 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
                           !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
                           !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
                           keyspace_->changes() == changes;
-  if (request.out_of_memory) return std::nullopt;
+  if (request.out_of_memory) {
+    ++refused_without_victim_;
+    return std::nullopt;
+  }
   Release(batch);
   batch.pass.reservation = {.awaited = true};
   return batch.AwaitBarrier();

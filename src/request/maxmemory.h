@@ -86,8 +86,8 @@ class MemoryBudget {
 // their removal, so all nodes remove the same keys. A key that changes between the choice and the
 // removal is kept.
 
-// Thread-safe. Eviction may block on stripe locks, so the caller must not hold any. An evicted
-// key's memory counts as free as soon as its removal is proposed.
+// Thread-safe. Eviction takes stripe locks, so the caller must not hold any. An evicted key's
+// memory counts as free as soon as its removal is proposed.
 class Evictor {
  public:
   using OnReply = InternalWrite::Done;
@@ -108,10 +108,11 @@ class Evictor {
   // Evicts keys so that a write that adds `bytes` fits. If memory use is far above the limit,
   // frees only a little more than `bytes`, and leaves the rest of the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
-  // Evicts keys for about a millisecond, aiming for slightly below maxmemory. `expired_bytes` is
+  // Evicts keys for up to two milliseconds, aiming for slightly below maxmemory. `expired_bytes` is
   // the memory that key expiry is already freeing. `on_reply` is called with the result of each
   // eviction record, on the thread that applies or fails the record. Returns true if more must be
-  // evicted. Call Node::Kick afterwards.
+  // evicted. Does not block on a net loop, and does nothing while another thread evicts. Call
+  // Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
 
  private:
@@ -184,6 +185,8 @@ class MemoryLimiter {
   }
   MemoryBudget& budget() { return budget_; }
   Evictor& evictor() { return evictor_; }
+  // Returns how many writes were refused because no key was left to evict.
+  uint64_t refused_without_victim() const { return refused_without_victim_.load(); }
 
  private:
   struct Growth {
@@ -215,6 +218,7 @@ class MemoryLimiter {
   std::atomic<uint64_t> overshoot_bytes_{0};
   // See IsBelowCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.
   std::atomic<uint64_t> ceiling_bytes_{0};
+  std::atomic<uint64_t> refused_without_victim_{0};
   std::atomic<uint64_t> ceiling_limit_{0};
 };
 

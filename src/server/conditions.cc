@@ -119,13 +119,9 @@ Status ServerConditions::Start() {
 }
 
 void ServerConditions::Measure() {
-  // Reading the error counts sums the statistics of all threads, so only a cache does that.
-  if (parts_.path.memory.evictor().enabled()) {
-    for (const request::ErrorStats& error : parts_.stats.ErrorsSinceStart()) {
-      if (error.code == "OOM" && std::exchange(out_of_memory_replies_, error.count) < error.count)
-        eviction_fails_until_ns_ = parts_.clock->MonotonicNs() + kOutOfMemoryNoticeNs;
-    }
-  }
+  const uint64_t refused = parts_.path.memory.refused_without_victim();
+  if (std::exchange(refused_without_victim_, refused) < refused)
+    eviction_fails_until_ns_ = parts_.clock->MonotonicNs() + kOutOfMemoryNoticeNs;
   std::string low_disk = DescribeLowDisk(*parts_.engine);
   MutexLock lock(mu_);
   low_disk_ = std::move(low_disk);

@@ -33,7 +33,7 @@ class ServerConditions {
 
   Components& parts_;
   health::StallTimer workers_;                       // Only Check uses it.
-  uint64_t out_of_memory_replies_ = 0;               // Only Measure uses it.
+  uint64_t refused_without_victim_ = 0;              // Only Measure uses it.
   std::atomic<int64_t> eviction_fails_until_ns_{0};  // Monotonic.
   Mutex mu_;
   std::string low_disk_ KIWI_GUARDED_BY(mu_);

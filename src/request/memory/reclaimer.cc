@@ -4,6 +4,7 @@
 #include <unordered_map>
 #include <utility>
 
+#include "base/clock.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/body.h"
 #include "keyspace/uploads.h"
@@ -18,6 +19,9 @@ namespace {
 // Maximum number of expired keys and fields per round, so that a round delays clients by a few
 // milliseconds at most.
 constexpr size_t kRoundSize = 8192;
+// Eviction rounds come every few milliseconds, but look for expired keys only this often, because
+// each look visits every key that is about to expire.
+constexpr uint64_t kExpiryIntervalNs = 50'000'000;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
 
@@ -56,7 +60,8 @@ struct Reclaimer::Round {
   ~Round() {
     // Continue only if this round removed something. Otherwise another round would only fill the
     // log.
-    if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
+    if (!more || !progress || owner.paused_() || !owner.worker_task_.Schedule())
+      owner.busy_ = false;
   }
 
   void Note(const request::WriteResult& reply) {
@@ -65,7 +70,7 @@ struct Reclaimer::Round {
 
   Reclaimer& owner;
   bool more = false;
-  uint64_t expired_bytes = 0;  // Computed only if the round also evicts.
+  uint64_t expired_bytes = 0;
   std::atomic<bool> progress{false};
 };
 
@@ -76,11 +81,17 @@ Reclaimer::Reclaimer(request::Engine* engine, request::ReadPath* reads, request:
       reads_(*reads),
       evictor_(*evictor),
       paused_(std::move(paused)),
-      task_(channel, scheduler::Priority::kHigh, scheduler::Affinity::kWorkerOnly,
-            [this](scheduler::UniqueTask& task) {
-              task.Rearm();
-              Run();
-            }) {}
+      // Urgent clients may starve this task, so it takes `busy_` only when it runs.
+      loop_task_(channel, scheduler::Priority::kNormal, scheduler::Affinity::kAny,
+                 [this](scheduler::UniqueTask& task) {
+                   task.Rearm();
+                   if (BeginEviction()) Run();
+                 }),
+      worker_task_(channel, scheduler::Priority::kHigh, scheduler::Affinity::kWorkerOnly,
+                   [this](scheduler::UniqueTask& task) {
+                     task.Rearm();
+                     Run();
+                   }) {}
 
 void Reclaimer::Tick() {
   if (paused_()) return;
@@ -88,27 +99,43 @@ void Reclaimer::Tick() {
     stale_percent_ = 0;
     return reads_.NoneExpiredLeft();
   }
-  if (evictor_.OverLimit()) return Wake();
+  if (evictor_.OverLimit()) return EvictOnWorker();
   if (busy_.exchange(true)) return;
   evicts_ = false;
   Run();
 }
 
 void Reclaimer::Wake() {
-  if (busy_.load(std::memory_order_relaxed) || paused_() || busy_.exchange(true)) return;
+  if (busy_.load(std::memory_order_relaxed)) return;
+  if (request::CurrentLoop() == nullptr) return EvictOnWorker();
+  loop_task_.Schedule();
+}
+
+void Reclaimer::EvictOnWorker() {
+  if (BeginEviction()) worker_task_.Schedule();
+}
+
+bool Reclaimer::BeginEviction() {
+  if (paused_() || busy_.exchange(true)) return false;
   evicts_ = true;
-  task_.Schedule();
+  return true;
 }
 
 void Reclaimer::Run() {
   const auto round = std::make_shared<Round>(this);
   if (paused_() || node_.storage_failed()) return;
-  round->more = expires_ && node_.is_leader() && Expire(round);
+  const uint64_t now = Ticks::Now();
+  if (expires_ && node_.is_leader() &&
+      (!evicts_ || Ticks::ToNs(none_expired_ticks_, now) >= kExpiryIntervalNs)) {
+    round->more = Expire(round);
+    if (!round->more) none_expired_ticks_ = now;
+  }
   // Evict live keys only when no expired ones are left.
   if (evicts_ && !round->more)
     round->more = evictor_.EvictAhead(
         round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });
-  node_.Kick(request::ThreadMayBlock());  // One kick, so all proposals share one log sync.
+  // One kick, so that all proposals share one log sync. A net loop kicks when its iteration ends.
+  if (request::CurrentLoop() == nullptr) node_.Kick(MayBlock::kYes);
 }
 
 bool Reclaimer::Expire(const RoundRef& round) {
@@ -117,7 +144,9 @@ bool Reclaimer::Expire(const RoundRef& round) {
   if (node_.proposer().holds_bulk()) bulk_held_ms_ = now_ms;
   const bool pieces_may_come =
       now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs && node_.ReadAllowed();
-  std::vector<keyspace::Keyspace::ExpiredKey> expired;
+  std::vector<keyspace::Keyspace::ExpiredKey> found;
+  std::vector<keyspace::Keyspace::ExpiredKey> keys;
+  std::vector<keyspace::Keyspace::ExpiredKey> hashes;
   std::vector<std::string> abandoned;
   size_t taken = 0;
   bool skipped = false;
@@ -125,25 +154,23 @@ bool Reclaimer::Expire(const RoundRef& round) {
   double stale_shares = 0;
   for (int i = 0; i < keyspace::kStripeCount && taken < kRoundSize; ++i) {
     const int stripe = std::exchange(next_stripe_, (next_stripe_ + 1) % keyspace::kStripeCount);
-    expired.clear();
-    {
-      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::Of(stripe),
-                                      keyspace::LockMode::kSharedBriefly,
-                                      request::ThreadMayBlock());
-      skipped = skipped || !lock.held();
-      if (!lock.held()) continue;
-      keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &expired);
-      ++visited;
-      stale_shares += StaleShare(keyspace_, stripe, expired);
-      if (evicts_) round->expired_bytes += BytesOf(keyspace_, expired);
-      if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::Of(stripe),
+                                    keyspace::LockMode::kSharedBriefly, request::ThreadMayBlock());
+    skipped = skipped || !lock.held();
+    if (!lock.held()) continue;
+    found.clear();
+    keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &found);
+    ++visited;
+    stale_shares += StaleShare(keyspace_, stripe, found);
+    round->expired_bytes += BytesOf(keyspace_, found);
+    if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
+    for (auto& key : found) {
+      taken += std::max<size_t>(key.fields, 1);
+      (key.fields == 0 ? keys : hashes).push_back(std::move(key));
     }
-    for (const auto& key : expired) taken += std::max<size_t>(key.fields, 1);
-    const auto hashes =
-        std::ranges::stable_partition(expired, [](const auto& key) { return key.fields == 0; });
-    ProposeKeys({expired.begin(), hashes.begin()}, round);
-    ProposeFields(hashes, round);
   }
+  ProposeKeys(keys, round);
+  ProposeFields(hashes, round);
   if (taken == 0 && !skipped) reads_.NoneExpiredLeft();
   for (const std::string& id : abandoned) request::Upload::Drop(node_, id);
   if (visited > 0) stale_percent_ = 0.95 * stale_percent_ + 0.05 * 100 * stale_shares / visited;
@@ -161,10 +188,10 @@ void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
     bytes += key.key.size();
     args.push_back(std::move(key.key));
     if (bytes < kRecordBytesMax && args.size() <= kRecordKeysMax) continue;
-    for (const auto& [db, full] : std::exchange(by_db, {})) Propose(db, full, round);
+    for (auto& [db, full] : std::exchange(by_db, {})) Propose(db, std::move(full), round);
     bytes = 0;
   }
-  for (const auto& [db, args] : by_db) Propose(db, args, round);
+  for (auto& [db, args] : by_db) Propose(db, std::move(args), round);
 }
 
 void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes,
@@ -190,9 +217,10 @@ void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> ha
   for (const auto& [db, write] : by_db) Propose(db, write.args, round);
 }
 
-void Reclaimer::Propose(int db, const std::vector<std::string>& args, const RoundRef& round) {
-  request::InternalWrite::Propose(
-      node_, scheduler::Priority::kNormal, db, args,
+// The writes of a round may share an entry, so each is judged by the size of the whole round.
+void Reclaimer::Propose(int db, std::vector<std::string> args, const RoundRef& round) {
+  request::InternalWrite::ProposeRemoval(
+      node_, scheduler::Priority::kNormal, db, std::move(args), round->expired_bytes,
       [round](const request::WriteResult& reply) { round->Note(reply); });
 }
 

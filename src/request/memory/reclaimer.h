@@ -34,8 +34,9 @@ class Reclaimer {
 
   // Begins a round on the leader, unless one is under way. Call it ten times a second.
   void Tick();
-  // Starts an eviction round on a worker. Call it when an admitted write brings the memory near
-  // maxmemory.
+  // Starts an eviction round. Call it when an admitted write brings the memory near maxmemory. A
+  // net loop runs the round itself, after the requests that it has already read. Their writes and
+  // the evictions then share an entry, and no second thread contends for the stripes.
   void Wake();
   void SetActiveExpire(bool on) { expires_ = on; }
   void AddStats(metrics::Report& out) const;
@@ -44,6 +45,9 @@ class Reclaimer {
   struct Round;
   using RoundRef = std::shared_ptr<Round>;
 
+  void EvictOnWorker();
+  // Takes `busy_` for an eviction round. Returns false if no round may begin now.
+  bool BeginEviction();
   void Run();
   // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may
   // remain.
@@ -53,14 +57,15 @@ class Reclaimer {
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
   // Proposes the removal of the expired fields in `hashes`, split across as many writes as needed.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
-  void Propose(int db, const std::vector<std::string>& args, const RoundRef& round);
+  void Propose(int db, std::vector<std::string> args, const RoundRef& round);
 
   raft::Node& node_;
   keyspace::Keyspace& keyspace_;
   request::ReadPath& reads_;
   request::Evictor& evictor_;
   const std::function<bool()> paused_;
-  scheduler::UniqueTask task_;
+  scheduler::UniqueTask loop_task_;
+  scheduler::UniqueTask worker_task_;
   std::atomic<bool> expires_{true};
   // Of the keys that have a TTL, the percentage that have already expired (a moving average).
   std::atomic<double> stale_percent_{0};
@@ -69,7 +74,8 @@ class Reclaimer {
   std::atomic<bool> busy_{false};
   bool evicts_ = false;
   int next_stripe_ = 0;
-  int64_t bulk_held_ms_ = 0;  // When the proposer last delayed the pieces of an upload.
+  uint64_t none_expired_ticks_ = 0;  // When a round last covered all expired keys.
+  int64_t bulk_held_ms_ = 0;         // When the proposer last delayed the pieces of an upload.
 };
 
 }  // namespace kiwi::memory

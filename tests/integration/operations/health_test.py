@@ -495,6 +495,18 @@ def test_a_setting_is_not_in_force_until_all_voters_have_it(start_cluster):
     ended(node, "settings-not-in-force")
 
 
+def test_a_cache_is_degraded_only_if_it_finds_no_key_to_evict():
+    node = lone_node({"maxmemory": "4mb", "maxmemory-policy": "volatile-lru"})
+    with node.client() as client:
+        client.pipeline([("SET", i, "x" * 10_000, "EX", 1000) for i in range(500)])
+        assert error_of(client.command("SETRANGE", "huge", 5 << 20, "x")).startswith("OOM")
+        uptime = info(client)["uptime_in_seconds"]
+        wait_until("the node has measured again", lambda: int(info(client)["uptime_in_seconds"]) > int(uptime) + 1)
+        assert "maxmemory" not in node.conditions()
+        client.pipeline([("SET", f"lasting:{i}", "x" * 10_000) for i in range(500)])
+    shown(node, "maxmemory")
+
+
 def test_a_dead_shard_leaves_the_others_ready_and_holds_up_a_rollout(start_shards):
     shards = start_shards(metrics=True)
     node, other = shards.servers
