@@ -276,10 +276,10 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
       Int("runtime.scaling.evaluate-after-ms", &o.scaler.network.evaluate_after_ms, kFromField, 50,
           60000, kMutable,
           "Milliseconds to wait after growing a pool before evaluating the effect on throughput."),
-      Int("runtime.scaling.min-gain-percent", Via<ToGain>(&o.scaler.network.min_gain), "3", 0, 100,
-          kMutable,
-          "Revert a growth that raises throughput by less than this percentage, unless it lowers "
-          "the load considerably."),
+      Int("runtime.scaling.min-gain-percent", Via<ToGain>(&o.scaler.network.min_gain), "25", 0,
+          1000, kMutable,
+          "Revert a growth unless each new thread adds this percentage of an old thread's "
+          "throughput, or the load falls considerably."),
       Int("runtime.scaling.cooldown-ms", &o.scaler.network.cooldown_ms, kFromField, 0, 3600000,
           kMutable,
           "Milliseconds that a pool does not grow after a failed growth. Doubles with each further "

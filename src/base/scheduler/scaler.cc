@@ -12,6 +12,7 @@ namespace {
 // Growing a pool also counts as a success if it lowers the load by this fraction, because the same
 // work is then done with less waiting.
 constexpr double kLoadRelief = 0.25;
+constexpr double kThroughputTolerance = 0.03;  // A smaller loss counts as the same throughput.
 constexpr int kMaxPatience = 16;
 
 }  // namespace
@@ -85,10 +86,11 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   if (in.now_ms - growth.at_ms < options_.evaluate_after_ms) return in.threads;
   evaluating_ = false;
   growth.throughput_after = ThroughputSinceMark(in);
-  const double gain = options_.min_gain;
+  const double gain = options_.min_gain * (growth.to - growth.from) / growth.from;
   const bool faster = growth.throughput_after > 0 &&
                       growth.throughput_after >= growth.throughput_before * (1 + gain);
-  const bool slower = growth.throughput_after < growth.throughput_before * (1 - gain);
+  const bool slower =
+      growth.throughput_after < growth.throughput_before * (1 - kThroughputTolerance);
   // The growth also counts as a success if the load has dropped since, whatever the reason.
   const bool relieved = in.pressure == Pressure::kLow ||
                         (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));

@@ -33,8 +33,9 @@ struct PoolScalerOptions {
   // How long to wait after growing the pool before judging whether that helped. The pool does not
   // grow again until then.
   int64_t evaluate_after_ms = 300;
-  // Growing the pool counts as a success if throughput rises by at least this fraction.
-  double min_gain = 0.03;
+  // Growing the pool counts as a success if throughput rises by at least this fraction of the
+  // growth: with 0.25, by 25 % for a second thread, and by 5 % for a sixth.
+  double min_gain = 0.25;
   // The pause after a failed growth. It doubles with each further failure, up to cooldown_max_ms.
   int64_t cooldown_ms = 10'000;
   int64_t cooldown_max_ms = 160'000;

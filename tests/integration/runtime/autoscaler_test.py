@@ -250,7 +250,7 @@ def test_workers_follow_the_queue(start_node):
 
 def test_a_failed_growth_is_reverted(start_node):
     """The required gain is unreachable, so each growth is reverted, and not retried soon."""
-    vain = {"runtime.storage-threads-min": 2, "runtime.scaling.min-gain-percent": 100}
+    vain = {"runtime.storage-threads-min": 2, "runtime.scaling.min-gain-percent": 1000}
     node = start_node(FLOOD_OPTIONS | vain)
     control = node.client()
     with flood(node):

@@ -257,6 +257,19 @@ TEST(ScalerTrace, RevertsFailedGrowthAndWaits) {
   EXPECT_LT(sim.thread_ms, 62'000);
 }
 
+TEST(ScalerTrace, RequiresGainInProportionToGrowth) {
+  const auto threads_with_ceiling = [](double ceiling) {
+    Simulation sim;
+    sim.ceiling = ceiling;
+    sim.options.storage.max = 8;
+    Scaler scaler(sim.options);
+    sim.Run(scaler, 8000, [](int64_t) { return 200'000.0; });
+    return sim.trace.back().threads;
+  };
+  EXPECT_EQ(threads_with_ceiling(11'000), 1) << "a second thread must add more than 10 %";
+  EXPECT_EQ(threads_with_ceiling(55'000), 6) << "10 % is enough for a sixth";
+}
+
 // Splitting the same work over two loops halves each one's delay, which must not count as a gain.
 TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   ScalerOptions options = TestScalerOptions();
