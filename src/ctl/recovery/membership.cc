@@ -17,6 +17,7 @@
 #include "ctl/output.h"
 #include "ctl/progress.h"
 #include "ctl/shards/resharding.h"
+#include "ctl/shards/topology.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/job.h"
 #include "storage/fs/filesystem.h"
@@ -256,7 +257,7 @@ Status CheckLaterShards(std::span<const Surveyed> nodes) {
   return {};
 }
 
-// Adds the shards after the first one, unless the cluster has them already.
+// Adds the shards after the first one, unless the cluster has them already, and gives them slots.
 Status AddLaterShards(const RaftAccessOptions& options, const RaftAccess& access,
                       size_t shard_size) {
   // Take the client addresses from the nodes, because --node may name another cluster.
@@ -275,7 +276,10 @@ Status AddLaterShards(const RaftAccessOptions& options, const RaftAccess& access
     KIWI_RETURN_IF_ERROR(AddShard(&directory, std::vector(nodes.begin(), nodes.end()),
                                   /*rebalance=*/false, /*dry_run=*/false));
   }
-  return {};
+  KIWI_ASSIGN_OR_RETURN(const Topology topology, directory.Read());
+  const auto is_unused = [](const Shard& shard) { return shard.slots.empty() && !shard.draining; };
+  return std::ranges::any_of(topology.shards, is_unused) ? Rebalance(&directory, /*dry_run=*/false)
+                                                         : Status();
 }
 
 // Bootstraps the cluster on the first `shard_size` addresses.

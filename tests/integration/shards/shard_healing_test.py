@@ -69,6 +69,7 @@ def test_one_command_creates_the_shards_again_only_if_no_node_is_left(start_shar
     restart_at_once([second, first])
     assert "created cluster" in succeeded(create(shards))
     assert [shard["id"] for shard in shard_status(first)["shards"]] == [1, 2]
+    assert len({node[1] for _, _, node, *_ in first.command("CLUSTER", "SLOTS")}) == 2, "both shards have slots"
 
 
 def test_create_refuses_shards_of_unequal_size():
