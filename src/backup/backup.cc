@@ -52,6 +52,15 @@ Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& s
   // Nothing to do: an earlier start has restored the backup, and was interrupted while
   // bootstrapping the cluster from it.
   if (pending && stored->token.value().staged.starts_with(identity::kClonePrefix)) return {};
+  // A cache leaves no data behind, so a supervisor that repeats the command line would bring old
+  // values back after every crash.
+  const std::string mark = options.dir + "/restored";
+  if (options.cache_mode() && storage::Exists(mark)) {
+    return {StatusCode::kInvalidArgument,
+            "this cache has been restored before, and the backup may be stale by now; start it "
+            "without --restore-from, or remove " +
+                mark};
+  }
   if (pending || !datadir::IsUninitialized(datadir::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
@@ -60,7 +69,8 @@ Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& s
   }
   KIWI_RETURN_IF_ERROR(staged.Remove());
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(staged.workplace()));
-  const Status written = WriteClone(options, source, users, staged.path(), clock);
+  Status written = WriteClone(options, source, users, staged.path(), clock);
+  if (written.ok() && options.cache_mode()) written = storage::ReplaceFile(mark, "");
   if (!written.ok()) (void)staged.Remove();
   return written.WithContext("cannot restore");
 }

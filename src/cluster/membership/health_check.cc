@@ -75,6 +75,9 @@ constexpr health::Kind kNoQuorum = {
     "no-quorum", Severity::kUnavailable, kUnready | kFailsReads,
     "start the missing members, or repair the network; if they have moved, run kiwi-ctl address; "
     "if they are lost, run kiwi-ctl recover"};
+constexpr std::string_view kHealCache =
+    "start a node at the address of each missing voter, or repair the network, and the cache heals "
+    "by itself; if an address is lost for good, run kiwi-ctl recover --empty";
 constexpr std::string_view kFindStall =
     "check the disks and the network of the members that kiwi-ctl status shows behind";
 constexpr health::Kind kReadsStalled = {"reads-stalled", Severity::kUnavailable,
@@ -335,7 +338,8 @@ void HealthCheck::CheckCatchingUp(const raft::NodeStatus& status, const Probes& 
                                         "it does not vote; once all voters run with intact disks "
                                         "at their old addresses, they recover by themselves"
                                       : "no leader is known"),
-      {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms});
+      {.after_ms = probes.refused ? 0 : node.options().leader_wait_ms,
+       .remedy = local_.engine->disk().persistent() ? "" : kHealCache});
   list_.Check(kCatchingUp, If(in_service && !caught_up && !loading && !no_quorum,
                               "no leader has confirmed yet that this node's data are current"));
   list_.Check(kLagging, If(caught_up && probes.late_ms >= health::kLateMs,

@@ -631,6 +631,12 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
     return Status(StatusCode::kBusy, "the leader's raft.size-file allows only " +
                                          std::to_string(cluster->set().size()) + " nodes");
   }
+  // A cache node would acknowledge writes that it does not store, and a durable one stops healing.
+  if (node.peers.cache != peers_.cache) {
+    return Status(StatusCode::kInvalidArgument,
+                  "set storage.backend memory on all nodes or on none; this node differs from the "
+                  "leader");
+  }
   raft::Membership membership = local_.node().membership();
   membership.Put(self_);  // A leader that started alone may have no address in its record yet.
   const raft::Member* const known = FindAsker(membership, node);

@@ -110,6 +110,12 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   for (const Surveyed& node : nodes) {
     KIWI_RETURN_IF_ERROR(CheckInitialMember(node, nodes.size()));
     initial_members.push_back(&*node.view);
+    if (node.view->peers.cache != initial_members.front()->peers.cache) {
+      return Status(StatusCode::kInvalidArgument,
+                    "set storage.backend memory on all nodes or on none; " +
+                        node.address.ToString() + " differs from " +
+                        nodes.front().address.ToString());
+    }
   }
   // Sort the initial members, so that two concurrent attempts contact the same node first. That
   // node accepts only one of their join tokens, so only one cluster is bootstrapped.
@@ -210,7 +216,9 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
     const NodeView& view = *guide->view;
     const raft::Member* const leader = view.fenced() ? nullptr : view.membership.Find(view.leader);
     const std::string cluster = "the cluster of " + guide->address.ToString();
-    if (leader == nullptr) return Wait(cluster + " has no leader", Advice::kRecover);
+    // A cache heals by itself, and a recovery from its survivors could bring deleted keys back.
+    if (leader == nullptr)
+      return Wait(cluster + " has no leader", self.peers.cache ? Advice::kNone : Advice::kRecover);
     return {.action = Step::Action::kAsk,
             .leader = leader->id == view.self.id ? guide->address : AddressOf(*leader),
             .condition = {State::kUninitialized, "this node asks " + cluster + " to admit it"}};

@@ -11,7 +11,7 @@ from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.replication import follow
 from testing.resp import info, ok
-from testing.server import ConfiguredServer, Server
+from testing.server import FAULTS, ConfiguredServer, Server
 from testing.wait import wait_until
 
 CACHE = {"storage.backend": "memory"}
@@ -91,6 +91,19 @@ def test_a_member_that_lags_too_far_gets_a_snapshot(start_cluster):
     wait_until("the scratch files are gone", lambda: not scratch_files(leader) and not scratch_files(member))
 
 
+def test_the_log_for_a_slow_member_spills_to_scratch_files(start_cluster):
+    cluster = start_cluster(STEADY | CACHE | FAULTS | {"raft.log-cache-bytes": MB})
+    leader, (member, _) = cluster.leader(), cluster.followers()
+    ok(member.command("FAULT.INJECT", "delay", 200, "from", member.id))
+    wait_until("the member lags", lambda: write(leader, 5 * MB) or leader.status()["log_bytes"] > 10 * MB)
+    wait_until("the log spills", lambda: write(leader, MB) or scratch_files(leader))
+    wait_until("the log has left the memory", lambda: int(info(leader, "memory")["used_memory_raft_log"]) < 3 * MB)
+    ok(member.command("FAULT.CLEAR"))
+    wait_equal(cluster.servers)
+    assert "snapshot installed" not in member.log.read_text()
+    wait_until("the scratch files are gone", lambda: not scratch_files(leader))
+
+
 def test_a_member_joins_without_any_writable_directory():
     first, second = (Server(CACHE | {"raft.node-id": i, "raft.port": free_port()}) for i in (1, 2))
     first.args["raft.initial-members"] = f"1@127.0.0.1:{first.raft_port}"
@@ -116,7 +129,29 @@ def test_a_backup_and_a_replica_get_a_checkpoint(start_node, start_reference, tm
     follow(replica, node)
     wait_until("the replica has the keys", lambda: replica.ask("DBSIZE") == KEYS)
     wait_until("the scratch files are gone", lambda: not scratch_files(node))
-    assert start_node(CACHE | {"restore-from": tmp_path / "backup"}).command("DBSIZE") == KEYS
+    clone = start_node(CACHE | {"restore-from": tmp_path / "backup"})
+    assert clone.command("DBSIZE") == KEYS
+    clone.kill()
+    assert "has been restored before" in clone.refused_start()
+
+
+def test_a_backup_that_would_exceed_the_container_is_refused(tmp_path):
+    node = Server(CACHE | {"maxmemory": 0})
+    start_after(node, f"{limit_memory(128 * MB)}; mount -t tmpfs none {node.folder}")
+    with node.client() as client:
+        for i in range(80 * MB // VALUE_BYTES):
+            ok(client.command("SET", i, os.urandom(VALUE_BYTES)))
+    assert "would exceed the container's memory limit" in ctl("backup", tmp_path / "backup", node=node).stderr
+    ok(node.command("SET", "key", "value"))
+
+
+def test_a_cache_node_cannot_join_a_durable_cluster(start_cluster):
+    cluster = start_cluster()
+    node = cluster.followers()[0]
+    node.kill()
+    node.args |= CACHE | {"dir": node.folder / "missing"}
+    node.start(wait=False)
+    wait_until("the node says why it is not admitted", lambda: "on all nodes or on none" in node.log.read_text())
 
 
 def test_an_archiver_is_refused(start_node, tmp_path):
@@ -131,6 +166,7 @@ def test_an_archiver_is_refused(start_node, tmp_path):
 def test_defaults_follow_the_container(args, maxmemory, policy):
     node = start_after(Server(args), limit_memory(512 * MB))
     assert (int(setting(node, "maxmemory")), setting(node, "maxmemory-policy")) == (maxmemory, policy)
+    assert setting(node, "activedefrag") == ("yes" if args else "no")
 
 
 def test_scratch_files_in_memory_halve_the_default():

@@ -117,7 +117,7 @@ A cache derives its maxmemory itself. */}}
 {{/* The file must not depend on the number of nodes or shards, or scaling would restart the pods. */}}
 {{- define "kiwi.conf" -}}
 {{- $any := ternary "::" "0.0.0.0" .Values.ipv6 -}}
-dir /data/kiwi
+dir {{ ternary "/data" "/data/kiwi" .Values.cache }}
 bind * -::*
 requirepass-file /etc/kiwi/secrets/password
 metrics.bind {{ $any }}
