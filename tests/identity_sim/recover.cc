@@ -122,8 +122,10 @@ void RecoverRun::CheckNeeded(const RecoveryPlan& plan) {
   for (int m = 0; m < state_.size() && leader != kNobody; ++m) {
     const Drive& drive = state_.machines[m].drive;
     const raft::Member* const member = drive.group().Find(drive.node);
-    moved |= state_.machines[m].leader == leader && member != nullptr &&
-             MachineAt(AddressOf(*member)) != m;
+    const auto is_it = [m](const Surveyed& node) { return MachineAt(node.address) == m; };
+    moved |= m != leader && state_.machines[m].leader == leader && member != nullptr &&
+             MachineAt(AddressOf(*member)) != m &&
+             std::ranges::none_of(plan.initial_members, is_it);
   }
   state_.Require(moved || !std::ranges::all_of(plan.initial_members, is_sound),
                  "2: recover ends a generation that can continue");

@@ -166,7 +166,7 @@ struct Machine {
   // The outcome of the last step of its job: kOk, kBusy, kFailedPrecondition if the job needs
   // kiwi-ctl, or kNotFound if the runner no longer has it.
   StatusCode activity = StatusCode::kBusy;
-  bool in_step = false;  // It is in the middle of such a step.
+  bool in_step = false;  // True while the node is carrying out such a step.
   int disks = 0;         // Counts how often its disk was exchanged or damaged, or took a token.
 
   bool names_job() const { return drive.job && activity != StatusCode::kNotFound; }
@@ -227,7 +227,7 @@ struct State {
   Log upload;  // The file that WriteStaged sends.
   std::vector<std::shared_ptr<const JobContext>> jobs;
   std::shared_ptr<const LateRequest> late;
-  Slip slip = Slip::kNone;  // Of the current action.
+  Slip slip = Slip::kNone;  // The failure that the current action suffers.
   int requests_until_slip = 0;
 
   std::vector<Write> writes;
