@@ -22,7 +22,7 @@ PAIR_BYTES = 256  # A name and its value.
 BATCH_PAIRS, WRITE_PAIRS = 1024, 50
 BATCHES_PER_MB = (1 << 20) // (BATCH_PAIRS * PAIR_BYTES)
 TEMPLATES = 61  # With this many, equal values are too far apart for LZ4.
-PLACEHOLDER = b"{########}"
+TEMPLATE_TAG = b"{########}"
 CONNECTIONS = 4
 RETRY_SECONDS = 10  # A client tries another node after this long without a reply.
 
@@ -40,9 +40,9 @@ class Template:
 
     def __init__(self, seed):
         chance = random.Random(seed)
-        names = [b"%s:%05d" % (PLACEHOLDER, i) for i in range(BATCH_PAIRS)]
+        names = [b"%s:%05d" % (TEMPLATE_TAG, i) for i in range(BATCH_PAIRS)]
         size = PAIR_BYTES - len(names[0])
-        values = [(PLACEHOLDER + chance.randbytes(size // 2 - len(PLACEHOLDER))).ljust(size, b".") for _ in names]
+        values = [(TEMPLATE_TAG + chance.randbytes(size // 2 - len(TEMPLATE_TAG))).ljust(size, b".") for _ in names]
         self.names, self.values = _bulks(names), _bulks(values)
         self.pairs = _bulks(itertools.chain(*zip(names, values)))
 
@@ -199,7 +199,7 @@ class Data:
     def _verify_batch(self, node, client, batch):
         template = self._template(batch)
         client.send(self._command(batch, b"MGET", b"HMGET", BATCH_PAIRS, template.names))
-        expected = b"*%d\r\n" % BATCH_PAIRS + template.values.replace(PLACEHOLDER, _tag(batch))
+        expected = b"*%d\r\n" % BATCH_PAIRS + template.values.replace(TEMPLATE_TAG, _tag(batch))
         while expected:
             received = client.sock.recv(len(expected))
             assert received and expected.startswith(received), f"{node} differs in batch {batch}: {received[:60]}"
@@ -251,7 +251,7 @@ class Data:
     def _command(self, batch, on_keys, on_fields, count, bulks):
         """Encodes the command that suits the batch, with `count` arguments that are already encoded."""
         head = [on_fields, LARGE_KEY] if self._is_large(batch) else [on_keys]
-        return b"*%d\r\n" % (len(head) + count) + _bulks(head) + bulks.replace(PLACEHOLDER, _tag(batch))
+        return b"*%d\r\n" % (len(head) + count) + _bulks(head) + bulks.replace(TEMPLATE_TAG, _tag(batch))
 
     def _is_large(self, batch):
         return batch < self._large_batches

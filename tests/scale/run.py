@@ -113,7 +113,7 @@ CLUSTER_STEPS = {"fill": Runbooks.fill, "rolling restart": Runbooks.restart, "ki
                  "lose quorum": Runbooks.lose_quorum, "restore": Runbooks.restore}
 LAYOUTS = {"single": Layout("one node", 1, 1, 8192, SINGLE_STEPS),
            "cluster": Layout("three nodes", 1, 3, 3072, CLUSTER_STEPS),
-           "shards": Layout("three shards", 3, 3, 3072, CLUSTER_STEPS | {"add a shard": Runbooks.add_shard})}
+           "shards": Layout("three shards", 3, 3, 2048, CLUSTER_STEPS | {"add a shard": Runbooks.add_shard})}
 
 
 class OutOfTime(Exception):
