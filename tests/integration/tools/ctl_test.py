@@ -188,6 +188,8 @@ def test_maps_are_readable(start_node):
 
 def test_stopping_the_tool_stops_its_nodes(tmp_path):
     with contextlib.closing(LocalCluster(tmp_path)) as cluster:
-        wait_until("the nodes serve", lambda: "3 nodes are running" in cluster.said())
+        wait_until("the cluster has a leader", lambda: "3 nodes are running" in cluster.said())
+        wait_until("every node has loaded its data",
+                   lambda: all("leader changed" in cluster.log(node) for node in range(3)))
     assert cluster.process.returncode == 0
     assert all(cluster.log(node).rstrip().endswith("stopped") for node in range(3))
