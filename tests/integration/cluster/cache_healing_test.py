@@ -2,7 +2,7 @@
 import pytest
 
 from testing.cluster import wait_condition, wait_equal
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover, refusal, succeeded, try_recover
 from testing.resp import info, ok
 from testing.wait import wait_until
 
@@ -72,6 +72,18 @@ def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_its_keys(s
         assert node.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (50 << 20)]
         wait_condition(node, "cache-emptied")
         assert "recovering" not in node.conditions()
+
+
+def test_an_operator_cannot_recover_the_stale_keys_of_a_survivor(start_cluster):
+    cluster = start_cluster(CACHE)
+    survivor, *lost = cluster.servers
+    ok(survivor.command("SET", "key", "old"))
+    for node in lost:
+        node.kill()
+    wait_condition(survivor, "no-quorum")
+    assert "may hold deleted values" in refusal(try_recover([survivor], "--yes"))
+    recover([survivor], "--empty")
+    wait_until("the survivor serves", lambda: survivor.ask("DBSIZE") == 0)
 
 
 def test_a_cache_that_has_lost_every_node_is_created_again(start_cluster):
