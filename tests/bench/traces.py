@@ -23,8 +23,8 @@ from run import find_peer
 from testing.resp import info, ok
 from testing.server import Reference, Server
 
-SHARES = (0.03, 0.1, 0.3)  # The memory suffices for about this share of a trace's keys.
-VALKEY_SHARE_MAX = 0.6  # One more run, so that Valkey's private sizes enclose Kiwi's.
+SHARES = (0.03, 0.1, 0.3, 0.6)  # The memory suffices for about this share of a trace's keys.
+VALKEY_SHARE_MAX = 0.7  # One more run, so that Valkey's private sizes enclose Kiwi's.
 SIDES = (("Valkey", "lru"), ("Valkey", "lfu"), ("Kiwi", "lru"), ("Kiwi", "lrfu"))
 VALUE = os.urandom(14_000)  # The traces have few keys, and a server's fixed costs should not dominate.
 STEP = 50  # Accesses in one pipeline.
