@@ -142,8 +142,9 @@ kiwi_library(raft HOT . COLD identity/ core/confchange core/invariants log/cache
                              node/node_options snapshot/ transport/call_hub transport/handshake
              LIBRARIES kiwi_net deps::lz4)
 kiwi_library(datadir LIBRARIES kiwi_commands kiwi_raft)
-kiwi_library(clients HOT . COLD sentinel/ replicas/commands replicas/data_file LIBRARIES kiwi_datadir)
-kiwi_library(request HOT . COLD engine memory/client_evictor request_path LIBRARIES kiwi_clients)
+kiwi_library(clients HOT . COLD connection/client_filter sentinel/ replicas/commands replicas/data_file
+             LIBRARIES kiwi_datadir)
+kiwi_library(request HOT . COLD engine memory/client_evictor peer_ request_path LIBRARIES kiwi_clients)
 kiwi_library(cluster HOT shards/log/migration_log shards/migration/key_reader LIBRARIES kiwi_request)
 kiwi_library(backup LIBRARIES kiwi_cluster deps::curl deps::expat)
 kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)

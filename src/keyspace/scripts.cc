@@ -109,9 +109,10 @@ void ScriptStore::ClearScripts() {
   remembered_bytes_ = 0;
 }
 
-void ScriptStore::Remember(const ScriptRef& script) {
+void ScriptStore::Remember(const ScriptRef& script, uint64_t as_of) {
   if (Find(script->sha).script != nullptr) return;
   WriterLock lock(mu_);
+  if (as_of < flushed_index_) return;
   if (remembered_ >= kRememberedMax || remembered_bytes_ > kRememberedBytesMax) ForgetRemembered();
   Insert(script);
   ++remembered_;
@@ -155,9 +156,10 @@ ScriptRef ScriptStore::AddRepeated(const ScriptRef& script) {
   return found == scripts_.end() ? script : found->second.script;
 }
 
-void ScriptStore::Flush() {
+void ScriptStore::Flush(uint64_t log_index) {
   WriterLock lock(mu_);
   ClearScripts();
+  flushed_index_ = log_index;
 }
 
 // --- libraries ---

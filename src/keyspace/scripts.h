@@ -2,7 +2,7 @@
 // This file only stores their source code; commands/scripting executes it.
 //
 // Each node also keeps an unreplicated cache of scripts that it has run and that have never written
-// anything. EVALSHA finds such a script only on that node.
+// anything. Other nodes ask for such a script when they need it (request/peer_requests.h).
 #pragma once
 
 #include <array>
@@ -82,8 +82,11 @@ class ScriptStore {
   };
   Found Find(std::string_view sha) const;
   Found FindText(std::string_view text) const;
-  // Adds a script to this node's unreplicated cache, unless it is already stored.
-  void Remember(const ScriptRef& script);
+  // Adds a script to this node's unreplicated cache, unless it is already stored. For a copy from
+  // another node, `as_of` is that node's applied index; the copy is ignored if a flush came later.
+  void Remember(const ScriptRef& script, uint64_t as_of = UINT64_MAX);
+  // Returns the log index of the last flush that this process has applied, or 0.
+  uint64_t flushed_index() const { return flushed_index_; }
   size_t script_count() const;
   // Returns the habits that the scripts of one shape share, such as those that differ only in the
   // values that a client has put into their text.
@@ -107,7 +110,7 @@ class ScriptStore {
   // kSeenOnceMax other new scripts were seen in between. Some clients embed their values in the
   // script's text, so their scripts never repeat and would only waste memory.
   ScriptRef AddRepeated(const ScriptRef& script);
-  void Flush();
+  void Flush(uint64_t log_index);
   // Stores a library, replacing any library of the same name. No other library may have a function
   // with the same name as one of its functions.
   void PutLibrary(LibraryRef library);
@@ -154,6 +157,7 @@ class ScriptStore {
   std::deque<std::string> seen_once_ KIWI_GUARDED_BY(mu_);
   std::unordered_map<uint64_t, std::shared_ptr<ProgramHabits>> shapes_ KIWI_GUARDED_BY(mu_);
   std::atomic<uint64_t> bytes_{0};
+  std::atomic<uint64_t> flushed_index_{0};  // Written under mu_.
   size_t remembered_ KIWI_GUARDED_BY(mu_) = 0;
   size_t remembered_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<std::string, LibraryRef, std::less<>> libraries_ KIWI_GUARDED_BY(mu_);

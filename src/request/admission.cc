@@ -244,7 +244,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   const Command& command = *request.command;
   const bool sensitive = IsSensitive(command);
   const bool needs_proof = (sensitive || command.spec->for_recovery) && !IsTrusted(batch.session());
-  if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
+  if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request)))
+    return command.Is(Special::kConfigGet) ? TryToCatchUp(batch) : std::nullopt;
 
   // A sole voter knows only the users of its checkpoint until its replay has ended.
   if (needs_proof && gate_->loading() && !command.Is(Special::kShutdown) &&
@@ -262,11 +263,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   // A PUBLISH that follows pending writes runs at their log position, so their raft::Guard also
   // checks the ACL user for the PUBLISH.
   if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
-  if (MayAwaitLeader(batch)) {
-    if (batch.has_pending_writes()) return Step::kEndPass;
-    batch.pass.login_wait = LoginWait::kWaiting;
-    return Step::kAwaitRead;
-  }
+  if (const std::optional<Step> step = TryToCatchUp(batch)) return step;
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
   // The command is about to run with an unconfirmed login. Set kUnconfirmedAccess, so that a change
   // to the ACL user can close the connection. The flag is cleared when the login is confirmed.
@@ -275,6 +272,15 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   // connection. If there was one, end the pass, so that the next pass checks the login again.
   if (!batch.session().login.is_current()) return Step::kEndPass;
   return std::nullopt;
+}
+
+// Makes the batch wait briefly for the changes that the leader has acknowledged. It continues even
+// if that fails.
+std::optional<Step> Authorizer::TryToCatchUp(Batch& batch) const {
+  if (!MayAwaitLeader(batch)) return std::nullopt;
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  batch.pass.login_wait = LoginWait::kWaiting;
+  return Step::kAwaitRead;
 }
 
 bool Authorizer::MayAwaitLeader(const Batch& batch) const {

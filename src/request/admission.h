@@ -231,6 +231,7 @@ class Authorizer {
  private:
   bool CaughtUp() const { return users_->caught_up() && gate_->checked_in() && !gate_->loading(); }
   bool MayAwaitLeader(const Batch& batch) const;
+  std::optional<Step> TryToCatchUp(Batch& batch) const;
 
   raft::Node* const node_;
   const keyspace::Keyspace* const keyspace_;

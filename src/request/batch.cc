@@ -90,6 +90,7 @@ void Batch::Reset() {
   pass.Clear();
   wait = {};
   large_args.reset();
+  lookup.reset();
   ClearBounded(&outcome.replies);
   outcome.shared.Clear();
   outcome.times = {};

@@ -60,6 +60,7 @@
 //                BlockedClients        a key, as in BLPOP
 //                ReplicaWaits          other nodes, as in WAIT
 //                SlotWaits             the end of a slot's handover
+//                PeerCalls             other nodes' answers to a lookup, as for EVALSHA
 //                Upload                its large arguments to be logged
 //   PROPOSED   the Raft node         None. If the proposal fails, OnFailed runs on any thread.
 //   APPLYING   the applier           The holder of the apply lock, which may change midway.
@@ -72,6 +73,10 @@
 //   RUNNING  -> QUEUED     RunPass, if a request needs a worker (Step::kMoveToWorker).
 //   RUNNING  -> QUEUED     Complete, if a worker must first write deferred replies. The same detour
 //                          applies to all other arrows into RETURNING.
+//   RUNNING  -> PARKED     Complete, if the replies wait for other nodes, as that of SUBSCRIBE
+//   does.
+//                          PeerCalls then calls Complete again. This too applies to all arrows
+//                          into RETURNING.
 //   PARKED   -> RETURNING  RunWoken, if it rejects the command.
 //   APPLYING -> PARKED     OnSkipped, if a slot is being handed over (Pass::skipped).
 //   APPLYING -> QUEUED     OnApplied or OnSkipped, if a blocking command must start over.
@@ -107,6 +112,7 @@
 //   pass.needs_worker      Across passes, until Batch::Reset. So are the later fields of Pass,
 //                          except that `awaited_replicas` ends with its WAIT.
 //   wait                   From BlockingController::AwaitKeys until its request is answered.
+//   lookup                 From PeerLookups::Ask until its request runs again.
 //   large_args             From BeginUpload until its request is answered.
 //   outcome                Filled in RUNNING and APPLYING or by OnFailed, and sent in IDLE.
 //                          While `deferred` is pending, a trip only writes more of that reply.
@@ -183,6 +189,7 @@ struct Request {
   bool tracked = false;        // CLIENT TRACKING applies to the keys that this request reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool on_replica = false;     // See Placement::on_replica.
+  bool looked_up = false;      // PeerLookups has asked the other nodes.
   int db = 0;                  // The session's database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
@@ -454,6 +461,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // The large arguments of the request at `large_request`, or null.
   std::shared_ptr<LargeArgs> large_args;
   size_t large_request = 0;
+  std::shared_ptr<peers::Call> lookup;  // The latest call of PeerLookups, or null.
   PassOutcome outcome;
 
   // Empties the batch. The session calls this before it parses the next requests.

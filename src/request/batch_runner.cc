@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/thresholds.h"
 #include "base/trace.h"
+#include "clients/pubsub/pubsub.h"
 #include "commands/core/once_call.h"
 #include "commands/scripting/function.h"
 #include "raft/node/entry_codec.h"
@@ -218,6 +219,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
 
   if (const auto step = path_.admission.Admit(batch, request)) return *step;
   const Command& command = *request.command;
+  if (const auto step = path_.lookups.Await(batch, request)) return *step;
   if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
   // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next
   // pass.
@@ -558,9 +560,26 @@ void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   if (held.get() != &batch) Complete(batch);
 }
 
+// Makes the replies of the pass wait until the other nodes have answered its commands and count its
+// subscriptions. Returns true if that has transferred ownership of `batch`.
+bool BatchRunner::AwaitPeers(Batch& batch) {
+  auto& calls = batch.session().peer_calls();
+  if (batch.session().subscriptions().TakeChanged() && path_.peers.any()) [[unlikely]] {
+    path_.pubsub.TellChangesNow();
+    calls.push_back(path_.peers.Ping(kShortPeerWaitMs));
+  }
+  while (!calls.empty()) {
+    const std::shared_ptr<peers::Call> call = std::move(calls.back());
+    calls.pop_back();
+    if (path_.peers.Await(*call, [this, &batch] { Complete(batch); })) return true;
+  }
+  return false;
+}
+
 void BatchRunner::Complete(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   path_.memory.Release(batch);
+  if (AwaitPeers(batch)) return;
   if (outcome.deferred.pending()) {
     batch.pass.needs_worker = true;
     // Once a full portion of the deferred reply is ready, return to the session, which sends it and

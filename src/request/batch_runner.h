@@ -55,6 +55,7 @@ class BatchRunner {
   void Propose(Batch& batch);
   void ProposeFromApplier(Batch& batch);
   void Advance(Batch& batch);
+  bool AwaitPeers(Batch& batch);
   void Complete(Batch& batch);
   void CompleteUnlessHeld(Batch& batch);
   bool MayReplicate(const commands::Command& command, commands::Args args,

@@ -3,23 +3,30 @@
 #include <algorithm>
 #include <functional>
 #include <limits>
-#include <map>
 #include <optional>
 #include <string>
 #include <utility>
+#include <variant>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "base/trace.h"
+#include "clients/connection/client_filter.h"
 #include "clients/connection/client_registry.h"
+#include "clients/peers/peer_calls.h"
 #include "clients/pubsub/tracking.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "request/errors.h"
+#include "request/peer_answers.h"
+#include "request/peer_requests.h"
 #include "request/request_path.h"
 
 namespace kiwi::commands {
@@ -39,210 +46,132 @@ bool TimeoutMsArg(Context& ctx, std::string_view text, int64_t* timeout_ms) {
   return false;
 }
 
-// --- CLIENT LIST and CLIENT KILL ---
+// --- commands that reach all nodes ---
 
-bool ParseClientType(std::string_view name, ClientType* type) {
-  constexpr Keyword<ClientType> kTypes[] = {{"normal", ClientType::kNormal},
-                                            {"pubsub", ClientType::kPubsub},
-                                            {"master", ClientType::kMaster},
-                                            {"replica", ClientType::kReplica},
-                                            {"slave", ClientType::kReplica}};
-  const std::optional<ClientType> found = FindKeyword(name, kTypes);
-  if (found) *type = *found;
-  return found.has_value();
+using WriteOutcome = std::function<void(const peers::Outcome&, resp::ReplyWriter&)>;
+
+// Sends `request` to the other members, unless this node's answer, `here`, is conclusive. `write`
+// makes the reply from all answers, and must not refer to `ctx`.
+void ReplyForAllNodes(Context& ctx, const request::PeerRequest& request, peers::Answer here,
+                      WriteOutcome write) {
+  peers::PeerCalls* const peers = ctx.server->peers;
+  if (here.conclusive || peers == nullptr || !peers->any() || ctx.deferred == nullptr) {
+    peers::Outcome outcome;
+    outcome.answers[raft::kNoNode] = std::move(here);
+    return write(outcome, ctx.reply);
+  }
+  // The replies of a transaction are complete before any is sent, so their memory needs a bound.
+  constexpr size_t kListsMax = 100;
+  auto& calls = ctx.session->peer_calls();
+  if (std::holds_alternative<request::ListClients>(request) && calls.size() >= kListsMax)
+    return ctx.reply.Error("ERR too many commands in this transaction wait for other nodes");
+  calls.push_back(peers->Ask(Encode(request), request::kPeerWaitMs));
+  const size_t bytes = here.text.size();
+  ctx.deferred->Add(ctx.reply, bytes,
+                    [call = calls.back(), here = std::move(here),
+                     write = std::move(write)](resp::ReplyWriter& reply) {
+                      call->outcome().answers[raft::kNoNode] = here;
+                      write(call->outcome(), reply);
+                      return true;
+                    });
 }
 
-std::string_view IpOf(const ClientInfo& client) {
-  if (client.unix_socket) return {};
-  const std::string_view ip = std::string_view(client.address).substr(0, client.address.rfind(':'));
-  return ip.starts_with('[') ? ip.substr(1, ip.size() - 2) : ip;
+// Replies that the command has run on only some nodes. `effect` says what it has done there.
+void ReplyIncomplete(const peers::Outcome& outcome, const std::string& effect,
+                     resp::ReplyWriter& reply) {
+  reply.Error(std::string(request::kIncompleteCode) + " " + outcome.NameSilent() +
+              " did not answer, so the command may not have taken effect there; " + effect);
 }
 
-// Parses the filters of CLIENT LIST and CLIENT KILL. If a filter is repeated, the last one wins,
-// except that ids accumulate. A method that returns false has already replied with an error.
-class FilterParser {
- public:
-  FilterParser(Context& ctx, bool skips_self) : ctx_(ctx), skips_self_(skips_self) {}
-
-  // The filter points into the command's arguments.
-  bool Parse(ClientFilter* filter);
-
- private:
-  using Condition = std::function<bool(const ClientInfo&)>;
-
-  bool Fail(std::string_view error) {
-    ctx_.reply.Error(error);
-    return false;
-  }
-  bool ParseIds(size_t* at, std::vector<uint64_t>* ids);
-  bool ParseOption(const std::string& name, std::string_view value);
-  // These methods set `condition_` and ignore a "not-" prefix, which ParseOption applies.
-  bool ParseSeconds(const std::string& name, std::string_view value);
-  bool ParseLetters(std::string_view name, bool negated, std::string_view value);
-  bool ParseDatabase(bool negated, std::string_view value);
-  bool ParseProperty(std::string_view name, std::string_view value);
-
-  Context& ctx_;
-  bool skips_self_;
-  Condition condition_;
-  std::map<std::string, Condition> conditions_;  // By filter name.
-};
-
-bool FilterParser::Parse(ClientFilter* filter) {
-  std::vector<uint64_t> excluded;
-  for (size_t at = 2; at < ctx_.args.size(); ++at) {
-    const std::string name = AsciiLower(ctx_.args[at]);
-    if (++at == ctx_.args.size()) return Fail(kSyntaxError);
-    const bool parsed = name == "id" || name == "not-id"
-                            ? ParseIds(&at, name == "id" ? &filter->ids : &excluded)
-                            : ParseOption(name, ctx_.args[at]);
-    if (!parsed) return false;
-  }
-  std::ranges::sort(filter->ids);
-  std::ranges::sort(excluded);
-  if (skips_self_) filter->except_id = ctx_.session->id();
-  filter->condition = [excluded = std::move(excluded),
-                       conditions = std::move(conditions_)](const ClientInfo& client) {
-    return !std::ranges::binary_search(excluded, client.id) &&
-           std::ranges::all_of(conditions, [&](const auto& named) { return named.second(client); });
+// Replies with an error and returns nullopt if the filter is invalid.
+std::optional<ClientFilter> FilterArgs(Context& ctx, bool kills) {
+  const auto user_exists = [&](std::string_view user) {
+    return ctx.server->users->Find(user) != nullptr;
   };
-  return true;
+  Result<ClientFilter> filter =
+      connection::ParseClientFilter(ctx.args, {.kills = kills,
+                                               .caller_id = ctx.session->id(),
+                                               .databases = ctx.keyspace.databases(),
+                                               .user_exists = user_exists});
+  if (filter.ok()) return *std::move(filter);
+  ctx.reply.Error(filter.status().message());
+  return std::nullopt;
 }
 
-// Parses one or more client ids from args[*at] on, and leaves *at at the last one.
-bool FilterParser::ParseIds(size_t* at, std::vector<uint64_t>* ids) {
-  int64_t id = 0;
-  if (!ParseInt64(ctx_.args[*at], &id)) return Fail(kSyntaxError);
-  for (; id > 0; ++*at) {
-    ids->push_back(static_cast<uint64_t>(id));
-    if (*at + 1 == ctx_.args.size() || !ParseInt64(ctx_.args[*at + 1], &id)) return true;
-  }
-  return Fail("ERR client-id should be greater than 0");
-}
-
-bool FilterParser::ParseOption(const std::string& name, std::string_view value) {
-  if (name == "skipme") {
-    skips_self_ = EqualsIgnoreCase(value, "yes");
-    return skips_self_ || EqualsIgnoreCase(value, "no") || Fail(kSyntaxError);
-  }
-  const bool negated = name.starts_with("not-");
-  const std::string_view property = std::string_view(name).substr(negated ? 4 : 0);
-  bool parsed = false;
-  if (name == "maxage" || name == "idle") {
-    parsed = ParseSeconds(name, value);
-  } else if (property == "flags" || property == "capa") {
-    parsed = ParseLetters(property, negated, value);
-  } else {
-    parsed = property == "db" ? ParseDatabase(negated, value) : ParseProperty(property, value);
-  }
-  if (parsed) conditions_[name] = negated ? Condition(std::not_fn(condition_)) : condition_;
-  return parsed;
-}
-
-bool FilterParser::ParseSeconds(const std::string& name, std::string_view value) {
-  int64_t seconds = 0;
-  if (!ParseInt64(value, &seconds))
-    return Fail("ERR " + name + " is not an integer or out of range");
-  if (seconds <= 0) return Fail("ERR " + name + " should be greater than 0");
-  const auto field = name == "idle" ? &ClientInfo::idle_s : &ClientInfo::age_s;
-  condition_ = [=](const ClientInfo& client) { return client.*field >= seconds; };
-  return true;
-}
-
-bool FilterParser::ParseLetters(std::string_view name, bool negated, std::string_view value) {
-  const bool of_flags = name == "flags";
-  const std::string_view known = of_flags ? "OSMPxbtRBdcuAUreTIiEN" : "r";
-  if (value.find_first_not_of(known) != std::string_view::npos) {
-    const std::string negation = of_flags ? "NOT-FLAGS" : "NOT-CAPA";
-    return Fail("ERR Unknown " + std::string(name) + " found in the " +
-                (negated ? negation : "provided") + " filter: " + std::string(UpToNul(value)));
-  }
-  std::string wanted(known);
-  std::erase_if(wanted, [&](char letter) { return value.find(letter) == std::string_view::npos; });
-  condition_ = [=](const ClientInfo& client) {
-    if (!of_flags) return wanted.empty() || client.follows_redirects;
-    return wanted.find_first_not_of(ClientFlags(client)) == std::string::npos;
-  };
-  return true;
-}
-
-bool FilterParser::ParseDatabase(bool negated, std::string_view value) {
-  const std::string error = negated ? "ERR NOT-DB" : "ERR DB";
-  int64_t db = 0;
-  if (!ParseInt64(value, &db)) return Fail(error + " is not an integer or out of range");
-  if (const int count = ctx_.keyspace.databases(); db < 0 || db >= count) {
-    return Fail(error + " number should be between 0 and " + std::to_string(count - 1));
-  }
-  condition_ = [db](const ClientInfo& client) { return client.db == db; };
-  return true;
-}
-
-bool FilterParser::ParseProperty(std::string_view name, std::string_view value) {
-  static constexpr std::pair<std::string_view, std::string ClientInfo::*> kTexts[] = {
-      {"addr", &ClientInfo::address},
-      {"laddr", &ClientInfo::local_address},
-      {"user", &ClientInfo::user},
-      {"name", &ClientInfo::name},
-      {"lib-name", &ClientInfo::library_name},
-      {"lib-ver", &ClientInfo::library_version}};
-  if (name == "type") {
-    ClientType type = ClientType::kNormal;
-    if (!ParseClientType(value, &type)) {
-      return Fail("ERR Unknown client type '" + std::string(UpToNul(value)) + "'");
-    }
-    condition_ = [type](const ClientInfo& client) { return client.type == type; };
-    return true;
-  }
-  if (name == "ip") {
-    condition_ = [value](const ClientInfo& client) {
-      return !value.empty() && IpOf(client) == value;
-    };
-    return true;
-  }
-  if (name == "user" && ctx_.server->users->Find(value) == nullptr) {
-    return Fail("ERR No such user '" + std::string(UpToNul(value)) + "'");
-  }
-  for (const auto& text : kTexts) {
-    if (text.first != name) continue;
-    condition_ = [value, field = text.second](const ClientInfo& client) {
-      return !value.empty() && client.*field == value;
-    };
-    return true;
-  }
-  return Fail(kSyntaxError);
-}
-
-// Disconnects the matching clients and returns how many there were. If the calling client matches,
-// it is disconnected after it gets the reply.
-size_t Kill(Context& ctx, const ClientFilter& filter) {
-  const uint64_t self = ctx.session->id();
-  if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
-    ctx.session->CloseAfterReply();
-  }
-  return ctx.server->clients->Kill(filter, self, MonotonicMs(ctx));
-}
-
+// A node that does not answer is left out, because programs such as Bull list their workers while
+// a node is down.
 void ClientList(Context& ctx) {
-  ClientFilter filter;
-  if (!FilterParser(ctx, /*skips_self=*/false).Parse(&filter)) return;
-  const uint64_t self = ctx.session->id();
-  std::string text;
-  for (const ClientInfo& client : ctx.server->clients->List(filter, MonotonicMs(ctx))) {
-    text += FormatClientInfo(client.id == self ? DescribeSelf(*ctx.session) : client);
-    text += '\n';
-  }
-  ctx.reply.Verbatim(text);
+  const std::optional<ClientFilter> filter = FilterArgs(ctx, /*kills=*/false);
+  if (!filter) return;
+  ReplyForAllNodes(ctx, request::ListClients{{ctx.args.begin(), ctx.args.end()}},
+                   request::ListHere(*ctx.server, *filter, ctx.session),
+                   [](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
+                     std::string text;
+                     for (const auto& [node, answer] : outcome.answers) text += answer.text;
+                     reply.Verbatim(text);
+                   });
 }
 
 void ClientKill(Context& ctx) {
-  ClientFilter filter;
-  if (ctx.args.size() == 3) {  // CLIENT KILL <address>, the form of Redis 2.4
-    filter.address = ctx.args[2];
-    if (Kill(ctx, filter) == 0) return ctx.reply.Error("ERR No such client");
-    return ctx.reply.Ok();
+  const std::optional<ClientFilter> filter = FilterArgs(ctx, /*kills=*/true);
+  if (!filter) return;
+  // Once all connections that the filter names are closed, silent nodes do not matter.
+  const size_t named = filter->address.empty() ? filter->ids.size() : 1;
+  const bool old_form = ctx.args.size() == 3;
+  const auto write = [named, old_form](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
+    const uint64_t closed = outcome.Sum();
+    if (!outcome.silent.empty() && (named == 0 || closed < named)) {
+      return ReplyIncomplete(outcome, "connections closed elsewhere: " + std::to_string(closed),
+                             reply);
+    }
+    if (!old_form) return reply.Integer(static_cast<int64_t>(closed));
+    closed == 0 ? reply.Error("ERR No such client") : reply.Ok();
+  };
+  ReplyForAllNodes(ctx, request::KillClients{{ctx.args.begin(), ctx.args.end()}},
+                   request::KillHere(*ctx.server, *filter, ctx.session), write);
+}
+
+void PauseAllNodes(Context& ctx, const request::PauseClients& pause) {
+  const char* const effect =
+      pause.timeout_ms ? "the other nodes are paused" : "the other nodes are not paused";
+  ReplyForAllNodes(ctx, pause, request::PauseHere(*ctx.server, pause),
+                   [effect](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
+                     outcome.silent.empty() ? reply.Ok() : ReplyIncomplete(outcome, effect, reply);
+                   });
+}
+
+void Pause(Context& ctx) {
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|pause");
+  const bool only_writes = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "write");
+  if (ctx.args.size() == 4 && !only_writes && !EqualsIgnoreCase(ctx.args[3], "all")) {
+    return ctx.reply.Error("ERR CLIENT PAUSE mode must be WRITE or ALL");
   }
-  if (!FilterParser(ctx, /*skips_self=*/true).Parse(&filter)) return;
-  ctx.reply.Integer(static_cast<int64_t>(Kill(ctx, filter)));
+  int64_t timeout_ms = 0;
+  if (!TimeoutMsArg(ctx, ctx.args[2], &timeout_ms)) return;
+  if (timeout_ms > std::numeric_limits<int64_t>::max() - MonotonicMs(ctx)) {
+    return ctx.reply.Error("ERR timeout is out of range");
+  }
+  PauseAllNodes(ctx, {.timeout_ms = timeout_ms, .only_writes = only_writes});
+}
+
+void Unpause(Context& ctx) { PauseAllNodes(ctx, {}); }
+
+void Unblock(Context& ctx) {
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|unblock");
+  const bool by_error = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "error");
+  if (ctx.args.size() == 4 && !by_error && !EqualsIgnoreCase(ctx.args[3], "timeout")) {
+    return ctx.reply.Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+  }
+  int64_t id = 0;
+  if (!IntArg(ctx, ctx.args[2], &id)) return;
+  if (id <= 0) return ctx.reply.Integer(0);
+  const request::UnblockClient unblock{.id = static_cast<uint64_t>(id), .by_error = by_error};
+  ReplyForAllNodes(ctx, unblock, request::UnblockHere(*ctx.server, unblock),
+                   [](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
+                     if (outcome.silent.empty())
+                       return reply.Integer(static_cast<int64_t>(outcome.Sum()));
+                     ReplyIncomplete(outcome, "the other nodes do not have this client", reply);
+                   });
 }
 
 // --- CLIENT TRACKING ---
@@ -254,8 +183,12 @@ bool Overlap(std::string_view a, std::string_view b) {
   return a.substr(0, common) == b.substr(0, common);
 }
 
-bool ClientExists(Context& ctx, uint64_t id) {
-  return !ctx.server->clients->List({.ids = {id}}, MonotonicMs(ctx)).empty();
+// Returns a target with the id 0 if there is no such client. request::PeerLookups has already
+// looked for it on the other nodes.
+pubsub::RedirectTarget FindTarget(Context& ctx, uint64_t id) {
+  if (const pubsub::RedirectTarget located = ctx.session->tracking().located(); located.id == id)
+    return located;
+  return {.id = ctx.server->clients->List({.ids = {id}}, MonotonicMs(ctx)).empty() ? 0 : id};
 }
 
 // Replies with an error and returns false if an option is invalid. Conflicts between options are
@@ -264,12 +197,10 @@ bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
   ArgParser parser(ctx.args, 3);
   while (parser.More()) {
     if (parser.Eat("redirect", 1)) {
-      parser.Require(options->redirect == 0,
+      parser.Require(options->redirect.id == 0,
                      "ERR A client can only redirect to a single other client");
-      const int64_t id = parser.Int();
-      options->redirect = static_cast<uint64_t>(id);
-      parser.Require(id > 0 && ClientExists(ctx, options->redirect),
-                     "ERR The client ID you want redirect to does not exist");
+      options->redirect = FindTarget(ctx, static_cast<uint64_t>(parser.Int()));
+      parser.Require(options->redirect.id != 0, request::kNoRedirectTargetError);
     } else if (parser.Eat("prefix", 1)) {
       options->prefixes.emplace_back(parser.Next());
     } else {
@@ -363,7 +294,7 @@ void ClientCaching(Context& ctx) {
 
 void ClientGetRedir(Context& ctx) {
   const TrackingOptions* const options = ctx.session->tracking().options();
-  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect));
+  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect.id));
 }
 
 void ClientTrackingInfo(Context& ctx) {
@@ -384,7 +315,7 @@ void ClientTrackingInfo(Context& ctx) {
   ctx.reply.Set(flags.size());
   for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
   ctx.reply.Bulk("redirect");
-  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect));
+  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect.id));
   ctx.reply.Bulk("prefixes");
   ctx.reply.Array(options == nullptr ? 0 : options->prefixes.size());
   if (options == nullptr) return;
@@ -515,46 +446,6 @@ void Trace(Context& ctx) {
   ctx.reply.Bulk(session.trace());
 }
 
-void Pause(Context& ctx) {
-  auto mode = request::PauseMode::kAll;
-  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|pause");
-  if (ctx.args.size() == 4) {
-    if (EqualsIgnoreCase(ctx.args[3], "write")) {
-      mode = request::PauseMode::kWrites;
-    } else if (!EqualsIgnoreCase(ctx.args[3], "all")) {
-      return ctx.reply.Error("ERR CLIENT PAUSE mode must be WRITE or ALL");
-    }
-  }
-  int64_t timeout_ms = 0;
-  if (!TimeoutMsArg(ctx, ctx.args[2], &timeout_ms)) return;
-  const int64_t now_ms = MonotonicMs(ctx);
-  if (timeout_ms > std::numeric_limits<int64_t>::max() - now_ms) {
-    return ctx.reply.Error("ERR timeout is out of range");
-  }
-  ctx.server->path->dispatcher.Pause(mode, now_ms + timeout_ms);
-  ctx.reply.Ok();
-}
-
-void Unpause(Context& ctx) {
-  ctx.server->path->dispatcher.Unpause();
-  ctx.reply.Ok();
-}
-
-void Unblock(Context& ctx) {
-  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|unblock");
-  const bool by_error = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "error");
-  if (ctx.args.size() == 4 && !by_error && !EqualsIgnoreCase(ctx.args[3], "timeout")) {
-    return ctx.reply.Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
-  }
-  int64_t id = 0;
-  if (!IntArg(ctx, ctx.args[2], &id)) return;
-  const bool unblocked =
-      id > 0 && ctx.server->clients->Unblock(static_cast<uint64_t>(id), by_error);
-  if (unblocked)
-    ctx.server->path->blocked.End(static_cast<uint64_t>(id), request::WaitEnd::kUnblocked);
-  ctx.reply.Integer(unblocked ? 1 : 0);
-}
-
 void ImportSource(Context& ctx) {
   if (EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Ok();
   ctx.reply.Error("ERR Server is not in import mode");
@@ -593,12 +484,12 @@ constexpr CommandSpec kClientSubcommands[] = {
           "username] [ADDR ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] "
           "[IDLE seconds] [FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] "
           "[CAPA capabilities])",
-          "2.4.0", kPerClient, "Closes connections."}),
+          "2.4.0", kPerClient, "Closes connections on all nodes."}),
     Spec("list", ClientList, -2, kOperator, kNoKeys,
          {"[ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER username] [ADDR "
           "ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] [IDLE seconds] "
           "[FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capabilities]",
-          "2.4.0", kPerClient, "Lists the connections."},
+          "2.4.0", kPerClient, "Lists the connections of all nodes."},
          {.tips = "nondeterministic_output"}),
     Spec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, kNoKeys,
          {"(ON | OFF)", "7.0.0", "O(1)", "Exempts the connection from client eviction."}),
@@ -607,7 +498,7 @@ constexpr CommandSpec kClientSubcommands[] = {
           "Keeps the connection's reads from counting as accesses to keys."}),
     Spec("pause", Pause, -3, kOperator, kNoKeys,
          {"timeout-ms [WRITE | ALL]", "3.0.0", "O(1)",
-          "Pauses the commands of clients for a given time."}),
+          "Pauses the commands of clients on all nodes for a given time."}),
     Spec("priority", Priority, -2, kOwn | kCheap, kNoKeys,
          {"[HIGH | NORMAL | LOW]", "7.0.0", "O(1)",
           "Shows or sets the priority of the connection's subsequent commands."},

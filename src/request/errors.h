@@ -22,6 +22,13 @@ inline constexpr std::string_view kDisputedError =
     "refused "
     "until an operator decides; see RAFT.DIVERGENCE HELP.";
 
+// The error code of a command for all nodes that has run on this node, but perhaps not on all
+// others.
+inline constexpr std::string_view kIncompleteCode = "INCOMPLETE";
+
+inline constexpr std::string_view kNoRedirectTargetError =
+    "ERR The client ID you want redirect to does not exist";
+
 inline constexpr std::string_view kFewReplicasError =
     "NOREPLICAS Not enough good replicas to write.";
 

@@ -67,7 +67,9 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
     }
   }
   if (!command.Is(commands::kReadOnly)) {
-    auto* const deferred = command.Is(commands::Special::kSync) ? &batch.outcome.deferred : nullptr;
+    const bool may_defer = command.Is(commands::Special::kSync) ||
+                           (command.parent && command.parent->Is(commands::Special::kClient));
+    auto* const deferred = may_defer ? &batch.outcome.deferred : nullptr;
     return batch.Answer(
         request, [&](ReplyWriter& reply) { Run(batch, call, Now(nullptr), deferred, reply); });
   }

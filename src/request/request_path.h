@@ -11,6 +11,7 @@
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
 #include "request/maxmemory.h"
+#include "request/peer_requests.h"
 #include "request/read_path.h"
 #include "request/script_runner.h"
 #include "request/transaction_runner.h"
@@ -28,6 +29,8 @@ struct RequestPath {
     commands::ServerView* server;
     acl::AclUsers* users;
     acl::AuditLog* audit;
+    const connection::ClientRegistry* clients;
+    peers::PeerCalls* peers;
     pubsub::Pubsub* pubsub;
     pubsub::Monitors* monitors;
     pubsub::KeyspaceEvents* events;
@@ -46,6 +49,7 @@ struct RequestPath {
       : keyspace(*in.keyspace),
         node(*in.node),
         server(*in.server),
+        peers(*in.peers),
         pubsub(*in.pubsub),
         gate(*in.gate),
         breaker(*in.breaker),
@@ -63,6 +67,7 @@ struct RequestPath {
         scripts(&keyspace, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
+        lookups(&peers, &keyspace.scripts(), in.clients, &admission, &dispatcher, &recorder),
         replica_waits(&node, in.clock, &dispatcher),
         slot_waits(&keyspace.slots(), in.clock, &dispatcher),
         blocked(in.clock, &dispatcher),
@@ -74,6 +79,7 @@ struct RequestPath {
   keyspace::Keyspace& keyspace;
   raft::Node& node;
   const commands::ServerView& server;
+  peers::PeerCalls& peers;
   pubsub::Pubsub& pubsub;
   const ClientGate& gate;
   Breaker& breaker;
@@ -89,6 +95,7 @@ struct RequestPath {
   KeyspaceAccess access;
   ScriptRunner scripts;
   TransactionRunner transactions;
+  PeerLookups lookups;
   ReplicaWaits replica_waits;
   SlotWaits slot_waits;
   BlockedClients blocked;

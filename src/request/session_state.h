@@ -241,6 +241,7 @@ class SessionState final : public commands::SessionView {
   pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
   replicas::ReplicaClient& replica() override { return replica_; }
   pubsub::ClientTracking& tracking() override { return tracking_; }
+  std::vector<std::shared_ptr<peers::Call>>& peer_calls() override { return peer_calls_; }
 
  private:
   scheduler::Priority ChosenPriority() const;
@@ -266,6 +267,7 @@ class SessionState final : public commands::SessionView {
   pubsub::Subscriptions subscriptions_;
   pubsub::ClientTracking tracking_;
   replicas::ReplicaClient replica_;
+  std::vector<std::shared_ptr<peers::Call>> peer_calls_;
 };
 
 }  // namespace kiwi::request

@@ -122,7 +122,7 @@ constexpr std::string_view kPerOption =
 constexpr CommandSpec kConfigSubcommands[] = {
     Spec("get", ConfigGet, -3, kConfigFlags, kNoKeys,
          {"parameter...", "2.0.0", kPerOption, "Returns the values of configuration options."},
-         {.audited = {2, -1, 1}}),
+         {.special = Special::kConfigGet, .audited = {2, -1, 1}}),
     Help("5.0.0"),
     Spec("resetstat", ResetStat, 2, kConfigFlags, kNoKeys,
          {"", "2.0.0", "O(1)", "Resets the counters that INFO reports."},

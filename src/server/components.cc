@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "request/engine.h"
+#include "request/peer_answers.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {
@@ -18,13 +19,15 @@ net::LoopOptions Named(net::LoopOptions options, std::string name) {
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                  request::Engine& engine,
                                                  membership::Services* services,
-                                                 pubsub::Pubsub* pubsub, Clock* clock) {
+                                                 membership::ClientMessaging clients,
+                                                 Clock* clock) {
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
   cluster.transport.tls = options.tls.get();
   cluster.remembered = engine.disk().remembered_membership();
   return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.disk().log(),
-                                               &engine.applier(), &services->health, pubsub, clock);
+                                               &engine.applier(), &services->health, clients,
+                                               clock);
 }
 
 }  // namespace
@@ -35,7 +38,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       clock(node_clock),
       hooks(std::move(process)),
       engine(std::move(open_engine)),
-      cluster(MakeCluster(options, *engine, &membership, &pubsub, clock)),
+      cluster(MakeCluster(options, *engine, &membership, {&pubsub, &invalidations, &peer_calls},
+                          clock)),
       backups(engine.get(), clock),
       audit(options.audit, clock),
       cluster_users(&users, config, options.users),
@@ -43,6 +47,12 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                      &cluster_users),
       stats(commands::CommandTable::Get().id_count()),
       stages(commands::CommandTable::Get().id_count()),
+      registry(engine->node().id(), connection::ClientRegistry::RandomFirstId()),
+      peer_calls(engine->node().id(), /*asks=*/!options.cluster_enabled, clock,
+                 [this](raft::NodeId from, std::string_view request) {
+                   return request::AnswerPeer(view, from, request);
+                 }),
+      invalidations(&registry, clock),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
       path({.keyspace = &engine->keyspace(),
@@ -51,6 +61,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .server = &view,
             .users = &users,
             .audit = &audit,
+            .clients = &registry,
+            .peers = &peer_calls,
             .pubsub = &pubsub,
             .monitors = &monitors,
             .events = &keyspace_events,
@@ -65,7 +77,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .settings_write_of = membership::SettingsWriteOf}),
       pubsub(/*counts_all_nodes=*/!options.cluster_enabled, clock,
              [this] { return engine->node().applied_index(); }),
-      tracking(&registry, &path.blocked),
+      tracking(&invalidations, &path.blocked),
       feed(&engine->keyspace(), &client_settings),
       keyspace_events(&engine->keyspace(), &pubsub, &feed, &tracking),
       monitors(clock),
@@ -145,6 +157,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .configured_users = &cluster_users,
           .audit = &audit,
           .clients = &registry,
+          .peers = &peer_calls,
+          .invalidations = &invalidations,
           .data_files = &data_files,
           .path = &path,
           .membership = &membership,
@@ -160,7 +174,10 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .describe_cluster = [this] { return membership.roster.Describe(); },
           .is_loading = [this] { return client_gate.loading(); },
           .before_deferred_reply = [this] { debug.BeforeDeferredReply(); }};
-  if (cluster) pubsub.SetWire(&cluster->router());
+  if (cluster) {
+    pubsub.SetWire(&cluster->router());
+    invalidations.SetWire(&cluster->router());
+  }
   pubsub.SetFeed(&feed);
   pubsub.channels().FollowSlots(&engine->keyspace().slots());
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {

@@ -10,6 +10,8 @@
 #include "base/scheduler/worker_pool.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
+#include "clients/peers/peer_calls.h"
+#include "clients/pubsub/invalidations.h"
 #include "clients/pubsub/keyspace_events.h"
 #include "clients/pubsub/monitors.h"
 #include "clients/pubsub/pubsub.h"
@@ -91,6 +93,8 @@ struct Components {
   request::Stats stats;
   request::StageStats stages;
   connection::ClientRegistry registry;
+  peers::PeerCalls peer_calls;
+  pubsub::Invalidations invalidations;
   scheduler::PriorityChannel channel;
   scheduler::WorkerPool workers;
   request::RequestPath path;

@@ -46,6 +46,7 @@ void Cron::Tick() {
   parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
+  parts_.invalidations.Maintain();
   parts_.feed.Maintain(now_ms);
   if (!parts_.dispatcher.draining()) LogWallClock();
   if (!housekeeping_paused_) Housekeeping(now_ms);

@@ -28,7 +28,9 @@ bool HasOtherVoters(Components& parts) {
 Status MeetPeers(Components& parts) {
   parts.recovery_job.Load();
   parts.membership.identity.Start(parts.hooks.request_restart);
-  return parts.cluster ? parts.cluster->Start() : Status();
+  if (!parts.cluster) return {};
+  KIWI_RETURN_IF_ERROR(parts.peer_calls.Start(&parts.cluster->router()));
+  return parts.cluster->Start();
 }
 
 // Returns false while clients should wait in the listen backlog instead of getting errors. That is
@@ -227,6 +229,7 @@ void Server::Stop() {
   parts_.backups.key_watch.Stop();
   parts_.backups.saver.Interrupt();
   parts_.acceptor.Close();
+  parts_.peer_calls.Stop();
   parts_.path.replica_waits.Stop();
   parts_.path.slot_waits.Stop();
   parts_.path.blocked.Stop();

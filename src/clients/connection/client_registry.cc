@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/random.h"
 #include "commands/core/command.h"
 
 namespace kiwi::connection {
@@ -62,6 +63,7 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   constexpr auto kRelaxed = std::memory_order_relaxed;
   ClientInfo info;
   info.id = id;
+  info.node = endpoint.node;
   info.address = endpoint.address;
   info.local_address = endpoint.local_address;
   info.fd = endpoint.fd;
@@ -117,7 +119,13 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   return info;
 }
 
+uint64_t ClientRegistry::RandomFirstId() {
+  constexpr uint64_t kLowest = uint64_t{1} << 40;  // Nodes of version 0.9 count from 1.
+  return kLowest + Random(EntropySeed()).Below(uint64_t{1} << 52);
+}
+
 std::shared_ptr<ClientRecord> ClientRegistry::Add(ClientEndpoint endpoint, CloseFn close) {
+  endpoint.node = node_;
   const uint64_t id = next_id_.fetch_add(1, std::memory_order_relaxed);
   auto record = std::make_shared<ClientRecord>(id, std::move(endpoint));
   Stripe& stripe = StripeOf(id);

@@ -35,6 +35,7 @@ struct ClientEndpoint {
   bool tls = false;
   int64_t created_ms = 0;  // On the caller's clock, like all times in this file.
   PeerSource source = 0;
+  uint64_t node = 0;  // Set by the registry.
   // The ACL user names in the client's TLS certificate (tls-auth-clients-user).
   std::vector<std::string> certificate_users = {};
 };
@@ -81,6 +82,7 @@ class ClientRecord {
   std::atomic<size_t> watched_keys{0};
   std::atomic<uint64_t> acknowledged{0};       // The stream offset that a replica has acknowledged.
   std::atomic<int64_t> tracking_redirect{-1};  // The reply of CLIENT GETREDIR.
+  std::atomic<uint64_t> redirect_node{0};      // The node of that client, if it is another node.
   std::array<std::atomic<size_t>, commands::kSubscriptionKinds> subscriptions{};  // By kind.
   std::atomic<size_t> subscription_bytes{0};
   std::atomic<size_t> query_bytes{0};  // Received bytes that come after the batch in flight.
@@ -93,6 +95,10 @@ class ClientRecord {
   std::atomic<uint64_t> input_bytes{0};
   std::atomic<uint64_t> output_bytes{0};
   std::atomic<uint64_t> commands_run{0};
+
+  // A bit mask of the other nodes whose clients redirect their invalidations to this client. Only
+  // pubsub::Invalidations uses it.
+  std::atomic<uint64_t> redirecting_nodes{0};
 
   // Adds to input_bytes, output_bytes or commands_run. No atomic addition is needed, because each
   // counter has only one writer at a time.
@@ -157,12 +163,21 @@ class ClientRegistry {
   // not call the registry.
   using CloseFn = std::function<void(uint64_t id)>;
 
-  // Registers a client. Ids ascend from 1 and are never reused.
+  // `node` is this node's id. Client ids ascend from `first_id`.
+  explicit ClientRegistry(uint64_t node = 0, uint64_t first_id = 1)
+      : node_(node), first_id_(first_id), next_id_(first_id) {}
+  // Returns a random first id, so that neither other nodes nor earlier runs of this node have the
+  // same client ids. All ids stay below 2^53, which JavaScript and Lua represent exactly.
+  static uint64_t RandomFirstId();
+
+  // Registers a client. Its id is never reused.
   std::shared_ptr<ClientRecord> Add(ClientEndpoint endpoint, CloseFn close);
   // Unregisters a client. Its CloseFn is not called afterwards.
   void Remove(uint64_t id);
 
   std::shared_ptr<ClientRecord> Find(uint64_t id) const;  // Returns null if there is none.
+  // Returns true if this registry has given the id to a client, which may have left since.
+  bool Issued(uint64_t id) const { return id >= first_id_ && id < next_id_.load(); }
 
   // Returns the number of clients. As in List, clients that are being closed are omitted.
   size_t count() const { return count_.load(std::memory_order_relaxed); }
@@ -219,7 +234,9 @@ class ClientRegistry {
   Stripe& StripeOf(uint64_t id) { return stripes_[id % kStripes]; }
   const Stripe& StripeOf(uint64_t id) const { return stripes_[id % kStripes]; }
 
-  std::atomic<uint64_t> next_id_{1};
+  const uint64_t node_;
+  const uint64_t first_id_;
+  std::atomic<uint64_t> next_id_;
   std::atomic<size_t> count_{0};
   std::array<Stripe, kStripes> stripes_;
 

@@ -13,8 +13,8 @@ using resp::ReplyWriter;
 
 namespace {
 
-connection::PushMessage Encode(std::string_view type, std::string_view pattern,
-                               std::string_view channel, std::string_view message) {
+connection::PushMessage EncodeMessage(std::string_view type, std::string_view pattern,
+                                      std::string_view channel, std::string_view message) {
   constexpr size_t kFraming = 64;
   auto bytes = std::make_shared<std::string>();
   bytes->reserve(kFraming + pattern.size() + channel.size() + message.size());
@@ -97,8 +97,8 @@ uint64_t Channels::Deliver(SubscriptionKind kind, std::string_view channel,
   const bool sharded = kind == SubscriptionKind::kShardChannel;
   return VisitReceivers(kind, channel, [&](const Channel& subscribed, bool is_pattern) {
     SendToAll(subscribed,
-              is_pattern ? Encode("pmessage", subscribed.name, channel, message)
-                         : Encode(sharded ? "smessage" : "message", {}, channel, message),
+              is_pattern ? EncodeMessage("pmessage", subscribed.name, channel, message)
+                         : EncodeMessage(sharded ? "smessage" : "message", {}, channel, message),
               tls);
   });
 }
@@ -200,6 +200,7 @@ void Subscriptions::Subscribe(SubscriptionKind kind, std::string_view name) {
   const std::string_view kept = channels_->Add(kind, name, subscription.get());
   names.emplace(kept, std::move(subscription));
   bytes_ += name.size() + kOverhead;
+  changed_ = true;
   UpdateRecord();
 }
 
@@ -213,6 +214,7 @@ void Subscriptions::Unsubscribe(SubscriptionKind kind, std::string_view name) {
   names.erase(found);
   channels_->Remove(kind, subscription.get());
   bytes_ -= name.size() + kOverhead;
+  changed_ = true;
   UpdateRecord();
 }
 
@@ -235,6 +237,7 @@ void Subscriptions::Clear() {
       }
     }
     names_.reset();
+    changed_ = true;
   }
   bytes_ = 0;
   UpdateRecord();

@@ -13,6 +13,7 @@
 #include <tuple>
 #include <unordered_map>
 #include <unordered_set>
+#include <utility>
 #include <vector>
 
 #include "base/function_ref.h"
@@ -139,6 +140,8 @@ class Subscriptions final : public commands::SubscriptionsView {
   bool subscribed() const { return names_ != nullptr && total() != 0; }
   bool monitors() const { return is_monitor_; }
   size_t bytes() const { return bytes_; }
+  // Returns true if a subscription has begun or ended since the last call.
+  bool TakeChanged() { return changed_ && std::exchange(changed_, false); }
   // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
   void Clear();
   // Ends the subscriptions to shard channels whose slot has left this shard. Writes any queued
@@ -169,6 +172,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   std::unique_ptr<ByKind> names_;  // Null until the first subscription.
   size_t bytes_ = 0;
   bool is_monitor_ = false;
+  bool changed_ = false;
 };
 
 }  // namespace kiwi::pubsub

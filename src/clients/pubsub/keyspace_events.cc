@@ -150,6 +150,7 @@ void KeyspaceEvents::Deliver(char event_class, std::string channel, std::string_
   // staged_.
   if (event_class == 'm' || staged_.empty()) {
     channels_.Deliver(SubscriptionKind::kChannel, channel, text);
+    if (event_class == 'm') pubsub_.PublishElsewhere(channel, text);
   } else {
     Stage({.channel = std::move(channel), .text = std::string(text), .barrier = std::nullopt});
   }

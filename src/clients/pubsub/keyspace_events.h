@@ -1,6 +1,7 @@
 // Publishes keyspace notifications to this node's subscribers, as configured by
 // notify-keyspace-events, and passes key changes to the replication feed. Each node generates the
-// events itself from the entries that it applies, so nothing is sent between nodes.
+// events itself from the entries that it applies, so only keymiss events, which come from reads,
+// are sent between nodes.
 #pragma once
 
 #include <optional>
@@ -59,7 +60,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
   // Returns true if a subscriber may want keymiss events.
-  bool wants_misses() const { return Wanted(keyspace::EventClass('m')); }
+  bool wants_misses() const {
+    return (classes() & keyspace::EventClass('m')) != 0 && pubsub_.AnySubscribers();
+  }
   void OnKeysMissed(const std::vector<keyspace::MissedKey>& missed);
 
  private:

@@ -287,16 +287,28 @@ std::vector<raft::NodeId> Pubsub::PeersUp() const {
 void Pubsub::SendChangedCounts() {
   while (channels_.changed()) {
     if (!sending_mu_.TryLock()) return;  // The lock's holder will send these changes.
-    const std::vector<SubscriberCount> changes = channels_.TakeChanges();
-    for (auto peer = informed_.begin(); peer != informed_.end();) {
-      if (SendCounts(*peer, changes, /*all=*/false)) {
-        ++peer;
-      } else {
-        peer = informed_.erase(peer);
-        any_uninformed_ = true;
-      }
-    }
+    SendChanges();
     sending_mu_.Unlock();
+  }
+}
+
+void Pubsub::TellChangesNow() {
+  {
+    MutexLock lock(sending_mu_);
+    SendChanges();
+  }
+  TellChanges();  // Other threads may have left their changes to this one.
+}
+
+void Pubsub::SendChanges() {
+  const std::vector<SubscriberCount> changes = channels_.TakeChanges();
+  for (auto peer = informed_.begin(); peer != informed_.end();) {
+    if (SendCounts(*peer, changes, /*all=*/false)) {
+      ++peer;
+    } else {
+      peer = informed_.erase(peer);
+      any_uninformed_ = true;
+    }
   }
 }
 

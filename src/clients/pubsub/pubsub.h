@@ -148,6 +148,12 @@ class Pubsub final : public commands::PubsubView {
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
   }
+  // Sends a message only to the other nodes, and only if one of the subscribers that this node
+  // counts there would get it.
+  void PublishElsewhere(std::string_view channel, std::string_view message) {
+    if (counts_all_nodes_ && ReceiversElsewhere(SubscriptionKind::kChannel, channel) != 0)
+      SendToPeers(SubscriptionKind::kChannel, channel, message);
+  }
   // Counts dropped messages. A message counts once for each node or shard that it could not be sent
   // to.
   void CountDropped(uint64_t messages) { dropped_.fetch_add(messages, std::memory_order_relaxed); }
@@ -186,13 +192,14 @@ class Pubsub final : public commands::PubsubView {
   // The incoming link from `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
-  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
-  // before replies are sent. The counts are then sent ahead of the reply to SUBSCRIBE, so once a
-  // client has that reply, the other nodes count its subscription too.
+  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
       SendChangedCounts();
   }
+  // Like TellChanges, but waits for another thread that is sending, so that all earlier changes are
+  // queued on return.
+  void TellChangesNow() KIWI_EXCLUDES(sending_mu_);
   // Resends counts that could not be sent, and delivers messages that have waited too long. Call
   // this a few times a second.
   void Maintain() KIWI_EXCLUDES(sending_mu_);
@@ -210,6 +217,7 @@ class Pubsub final : public commands::PubsubView {
       KIWI_EXCLUDES(peers_mu_);
   void SendBarrier(raft::NodeId to) KIWI_REQUIRES(barrier_mu_);
   void SendChangedCounts() KIWI_EXCLUDES(sending_mu_);
+  void SendChanges() KIWI_REQUIRES(sending_mu_);
   bool SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all)
       KIWI_REQUIRES(sending_mu_);
   uint64_t ReceiversElsewhere(SubscriptionKind kind, std::string_view channel) const

@@ -5,55 +5,8 @@
 #include <vector>
 
 #include "clients/connection/push_queue.h"
-#include "net/resp/reply_writer.h"
 
 namespace kiwi::pubsub {
-
-using resp::ReplyWriter;
-
-namespace {
-
-constexpr std::string_view kChannel = "__redis__:invalidate";
-
-// Writes the keys of an invalidation. With `all`, writes null, which means that any key may have
-// changed.
-void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool all) {
-  if (all) return writer.Null();
-  writer.Array(keys.size());
-  for (const std::string_view key : keys) writer.Bulk(key);
-}
-
-// A RESP2 client gets the invalidation as a message on kChannel.
-connection::PushMessage EncodeInvalidation(bool resp3, std::span<const std::string_view> keys,
-                                           bool all) {
-  auto bytes = std::make_shared<std::string>();
-  ReplyWriter writer(bytes.get(), resp3 ? 3 : 2);
-  if (resp3) {
-    writer.Array(2);
-    writer.Bulk("invalidate");
-  } else {
-    writer.Array(3);
-    writer.Bulk("message");
-    writer.Bulk(kChannel);
-  }
-  WriteKeys(writer, keys, all);
-  return bytes;
-}
-
-connection::PushMessage EncodeBroken(uint64_t redirect) {
-  auto bytes = std::make_shared<std::string>();
-  ReplyWriter writer(bytes.get(), 3);
-  writer.Array(2);
-  writer.Bulk("tracking-redir-broken");
-  writer.Integer(static_cast<int64_t>(redirect));
-  return bytes;
-}
-
-bool IsResp3(const connection::ClientRecord& client) {
-  return client.resp_version.load(std::memory_order_relaxed) == 3;
-}
-
-}  // namespace
 
 void Tracking::Add(const std::shared_ptr<const TrackedClient>& client,
                    std::span<const std::string> prefixes) {
@@ -180,7 +133,7 @@ void Tracking::NotifyReaders(const Readers& readers, std::string_view key, uint6
     if (found == clients_.end()) continue;
     const TrackedClient& client = *found->second;
     if (client.options.broadcast || (client.options.no_loop && id == cause_id)) continue;
-    Send(client, {&key, 1}, /*all=*/false);
+    Send(client, {&key, 1});
   }
 }
 
@@ -196,7 +149,7 @@ void Tracking::OnEntryApplied() {
       part.keys.clear();
     }
     ReaderLock lock(mu_);
-    for (const auto& [id, client] : clients_) Send(*client, {}, /*all=*/true);
+    for (const auto& [id, client] : clients_) Send(*client, {});
   }
   if (!changed_.load(std::memory_order_relaxed) || !changed_.exchange(false)) return;
   WriterLock lock(mu_);
@@ -210,28 +163,9 @@ void Tracking::OnEntryApplied() {
       for (const auto& [key, cause_id] : changed) {
         if (!client.options.no_loop || cause_id != id) keys.push_back(key);
       }
-      if (!keys.empty()) Send(client, keys, /*all=*/false);
+      if (!keys.empty()) Send(client, keys);
     }
   }
-}
-
-void Tracking::Send(const TrackedClient& client, std::span<const std::string_view> keys,
-                    bool all) const {
-  const uint64_t redirect = client.options.redirect;
-  const std::shared_ptr<connection::ClientRecord> target =
-      redirect == 0 ? client.record : registry_.Find(redirect);
-  if (target == nullptr ||
-      (redirect != 0 && target->Has(connection::ClientRecord::kCloseAfterReply))) {
-    client.record->SetFlag(connection::ClientRecord::kRedirectBroken, true);
-    const std::shared_ptr<connection::PushQueue> queue = client.record->push_queue();
-    if (queue != nullptr && IsResp3(*client.record)) queue->Add(EncodeBroken(redirect));
-    return;
-  }
-  const bool resp3 = IsResp3(*target);
-  // A RESP2 client that is not subscribed would mistake the message for a reply.
-  if (!resp3 && (redirect == 0 || !target->subscribed())) return;
-  const std::shared_ptr<connection::PushQueue> queue = target->push_queue();
-  if (queue != nullptr) queue->Add(EncodeInvalidation(resp3, keys, all));
 }
 
 // --- one client ---
@@ -281,7 +215,8 @@ void ClientTracking::UpdateRecord() {
   record_->SetFlag(connection::ClientRecord::kTracking, on());
   record_->SetFlag(connection::ClientRecord::kTracksPrefixes, on() && client_->options.broadcast);
   record_->SetFlag(connection::ClientRecord::kRedirectBroken, false);
-  record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect) : -1;
+  record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect.id) : -1;
+  record_->redirect_node = on() ? client_->options.redirect.node : raft::kNoNode;
 }
 
 config::Rows TrackingRows(size_t& max_keys) {

@@ -1,8 +1,8 @@
 // Implements CLIENT TRACKING: remembers which client has read which key, and sends invalidations.
 //
 // A read registers its keys while it holds their stripe locks, so no change is missed. The applier
-// reports changes on every node, and each node notifies its own clients. Nothing is logged or sent
-// between nodes.
+// reports changes on every node, and each node tracks the reads of its own clients, so nothing is
+// logged. invalidations.h delivers the messages.
 //
 // As in Redis, a client gets only one invalidation for a key until it reads the key again.
 // Databases are not distinguished, and keys read by a disconnected client stay in the table until
@@ -26,6 +26,7 @@
 #include "base/mutex.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/push_queue.h"
+#include "clients/pubsub/invalidations.h"
 #include "commands/core/command.h"
 #include "config/option.h"
 #include "keyspace/change.h"
@@ -35,10 +36,10 @@ namespace kiwi::pubsub {
 struct TrackingOptions {
   // BCAST: report changes to all keys that match a prefix, even keys the client has not read.
   bool broadcast = false;
-  bool opt_in = false;    // OPTIN: track only the command after CLIENT CACHING YES.
-  bool opt_out = false;   // OPTOUT: skip the command after CLIENT CACHING NO.
-  bool no_loop = false;   // NOLOOP: do not report the client's own changes.
-  uint64_t redirect = 0;  // The id of the client that receives the messages, or 0 for this one.
+  bool opt_in = false;      // OPTIN: track only the command after CLIENT CACHING YES.
+  bool opt_out = false;     // OPTOUT: skip the command after CLIENT CACHING NO.
+  bool no_loop = false;     // NOLOOP: do not report the client's own changes.
+  RedirectTarget redirect;  // The client that receives the messages in place of this one.
   std::vector<std::string> prefixes;
 };
 
@@ -59,8 +60,8 @@ class Tracking final : public keyspace::ChangeListener {
  public:
   // Each change is passed to the listener `next` before it is handled here. Both arguments must
   // outlive this object.
-  Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
-      : registry_(*registry), next_(*next) {}
+  Tracking(Invalidations* invalidations, keyspace::ChangeListener* next)
+      : invalidations_(*invalidations), next_(*next) {}
 
   // Registers a client, or replaces its options. `prefixes` are added to the client's existing
   // prefixes.
@@ -108,9 +109,11 @@ class Tracking final : public keyspace::ChangeListener {
   void NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id)
       KIWI_EXCLUDES(mu_);
   bool EvictOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
-  void Send(const TrackedClient& client, std::span<const std::string_view> keys, bool all) const;
+  void Send(const TrackedClient& client, std::span<const std::string_view> keys) const {
+    invalidations_.Send(*client.record, client.options.redirect, keys);
+  }
 
-  const connection::ClientRegistry& registry_;
+  Invalidations& invalidations_;
   keyspace::ChangeListener& next_;
   std::atomic<size_t> max_keys_{1'000'000};
   std::atomic<size_t> client_count_{0};
@@ -160,6 +163,9 @@ class ClientTracking {
   void Enable(TrackingOptions options);
   void Disable();
   void GiveCaching() { caching_given_ = true; }
+  // The result of the latest search for a REDIRECT target on the other nodes.
+  RedirectTarget located() const { return located_; }
+  void NoteLocated(RedirectTarget target) { located_ = target; }
 
  private:
   void UpdateRecord();
@@ -168,6 +174,7 @@ class ClientTracking {
   connection::LazyPushQueue* const pushes_;
   const std::shared_ptr<connection::ClientRecord>& record_;
   std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
+  RedirectTarget located_;
   bool caching_given_ = false;
 };
 

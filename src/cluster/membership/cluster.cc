@@ -72,7 +72,7 @@ int64_t TransportNowMs() { return SystemClock().MonotonicNs() / kNsPerMs; }
 }  // namespace
 
 Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
-                 raft::StateMachine* machine, HealthCheck* health, pubsub::Pubsub* pubsub,
+                 raft::StateMachine* machine, HealthCheck* health, ClientMessaging clients,
                  Clock* clock)
     : options_(CompleteOptions(options, *node)),
       node_(node),
@@ -85,7 +85,7 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
                           .checksums = &checksums_,
                           .settings = &settings_,
                           .health = health,
-                          .pubsub = pubsub}),
+                          .clients = clients}),
       transport_(options_.transport, &router_),
       snapshot_transfer_(options_.transfer, machine, &router_, &router_, clock),
       addresses_(&options_, node, &transport_, clock),

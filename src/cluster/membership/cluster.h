@@ -60,10 +60,10 @@ class LagTimes {
 
 class Cluster {
  public:
-  // Registers the PeerRouter with the node. `health` and `pubsub` must exist from Start until Stop,
-  // and the other pointers must outlive the object.
+  // Registers the PeerRouter with the node. `health` and `clients` must exist from Start until
+  // Stop, and the other pointers must outlive the object.
   Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
-          raft::StateMachine* machine, HealthCheck* health, pubsub::Pubsub* pubsub, Clock* clock);
+          raft::StateMachine* machine, HealthCheck* health, ClientMessaging clients, Clock* clock);
   ~Cluster();  // Calls Stop.
 
   // Starts to exchange messages with other nodes. Call after the node's Start.

@@ -4,6 +4,8 @@
 
 #include "base/fields.h"
 #include "base/log.h"
+#include "clients/peers/peer_calls.h"
+#include "clients/pubsub/invalidations.h"
 #include "clients/pubsub/pubsub.h"
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
@@ -49,6 +51,7 @@ void PeerRouter::MembersChanged(const raft::Membership& changed) {
   // so use whichever is newer.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
+  parts_.clients.calls->SetMembers(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
@@ -113,7 +116,15 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
     case pubsub::kPublishKind:
     case pubsub::kSubscribersKind:
     case pubsub::kBarrierKind:
-      return parts_.pubsub->OnMessage(from, kind, payload);
+      return parts_.clients.pubsub->OnMessage(from, kind, payload);
+    case pubsub::kInvalidationKind:
+    case pubsub::kTargetGoneKind:
+      return parts_.clients.invalidations->OnMessage(from, kind, payload);
+    case peers::kGreetingKind:
+    case peers::kCallKind:
+    case peers::kAnswerKind:
+    case peers::kLongAnswerKind:
+      return parts_.clients.calls->OnMessage(from, kind, payload);
     case kChecksumKind:
       return parts_.checksums->OnMessage(from, payload);
     case kSettingsKind:
@@ -153,8 +164,9 @@ void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
 }
 
 void PeerRouter::OnServiceUp(raft::NodeId peer) {
+  parts_.clients.calls->OnPeerUp(peer);
   parts_.node->proposer().Unblock();
-  parts_.pubsub->OnPeerUp(peer);
+  parts_.clients.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
   parts_.settings->OnPeerUp(peer);
   // If the peer has been removed, tell it so. It may have been down at the time, and missed the
@@ -167,11 +179,15 @@ void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
   if (end == raft::ServiceEnd::kOurs) {
     parts_.node->proposer().OnLinkDown(peer);
     parts_.node->replicas().OnLinkDown(peer);
-    parts_.pubsub->OnPeerDown(peer);
+    parts_.clients.pubsub->OnPeerDown(peer);
+    parts_.clients.invalidations->OnPeerDown(peer);
+    parts_.clients.calls->OnPeerDown(peer);
   } else {
     parts_.addresses->OnPeerDisconnected(peer);
     parts_.settings->OnPeerSilent(peer);
-    parts_.pubsub->OnPeerSilent(peer);
+    parts_.clients.pubsub->OnPeerSilent(peer);
+    parts_.clients.invalidations->OnPeerSilent(peer);
+    parts_.clients.calls->OnPeerSilent(peer);
   }
   parts_.snapshots->OnServiceDown(peer, end);
 }

@@ -16,9 +16,14 @@
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
 
-namespace kiwi::pubsub {
-class Pubsub;
+namespace kiwi::peers {
+class PeerCalls;
 }
+
+namespace kiwi::pubsub {
+class Invalidations;
+class Pubsub;
+}  // namespace kiwi::pubsub
 
 namespace kiwi::raft {
 class Node;
@@ -27,7 +32,7 @@ class Node;
 namespace kiwi::membership {
 
 // The kinds of requests on the service streams between nodes. The snapshot transfer defines kind 1,
-// and clients/pubsub/pubsub.h defines 9, 10 and 12.
+// and the folder clients defines 9, 10, 12 and 20 to 22.
 //
 // A follower forwards proposals to the leader.
 inline constexpr raft::ServiceKind kForwardKind = 2;
@@ -52,6 +57,13 @@ inline constexpr raft::ServiceKind kSettingsKind = 16;
 
 class HealthCheck;
 
+// The parts of a node that exchange messages with other nodes on behalf of clients.
+struct ClientMessaging {
+  pubsub::Pubsub* pubsub;
+  pubsub::Invalidations* invalidations;
+  peers::PeerCalls* calls;
+};
+
 // The router has no mutable state. Each base interface documents the threads on which its methods
 // are called.
 class PeerRouter final : public raft::Peers,
@@ -70,7 +82,7 @@ class PeerRouter final : public raft::Peers,
     ChecksumExchange* checksums;
     SettingsExchange* settings;
     HealthCheck* health;
-    pubsub::Pubsub* pubsub;
+    ClientMessaging clients;
   };
 
   PeerRouter(const ClusterOptions* options, const Collaborators& collaborators)

@@ -134,6 +134,7 @@ std::string FormatClientInfo(const ClientInfo& client) {
   out.Number("tot-net-out", client.output_bytes);
   out.Number("tot-cmds", client.commands_run);
   out.Text("priority", ClientPriorityName(client.priority));
+  out.Number("node", client.node);
   return line;
 }
 

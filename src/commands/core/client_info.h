@@ -41,6 +41,7 @@ bool ValidClientName(std::string_view name);
 // A snapshot of one connection. See https://redis.io/commands/client-list
 struct ClientInfo {
   uint64_t id = 0;
+  uint64_t node = 0;    // The id of the node to which the client is connected.
   std::string address;  // "127.0.0.1:50312", or "/path:0" for a Unix socket.
   std::string local_address;
   int fd = -1;

@@ -261,6 +261,9 @@ enum class Special : uint8_t {
   kHello,        // May carry a password.
   kPing,         // Fails while reads would, because load balancers check a node with it.
   kTracking,     // Subscribes the connection to key invalidation messages.
+  kEvalSha,      // Names a script by its SHA-1, which another node may know.
+  kScriptShas,   // A subcommand of SCRIPT whose arguments are such SHA-1s.
+  kConfigGet,    // Shows cluster settings, so it catches up with the leader if there is one.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.
   kShutdown,     // Checks the login itself while a sole voter replays its log.

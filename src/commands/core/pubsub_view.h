@@ -39,7 +39,7 @@ class SubscriptionsView {
 };
 
 // The cluster's publish/subscribe channels. If cluster-enabled is off, subscriber counts cover all
-// nodes and may be a few milliseconds old. If it is on, the counts cover only this node, as in
+// nodes. If it is on, the counts cover only this node, as in
 // Redis Cluster. Thread-safe.
 class PubsubView {
  public:

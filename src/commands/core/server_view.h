@@ -38,6 +38,12 @@ namespace metrics {
 class History;
 class Registry;
 }  // namespace metrics
+namespace peers {
+class PeerCalls;
+}
+namespace pubsub {
+class Invalidations;
+}
 namespace replicas {
 class DataFileMaker;
 }
@@ -127,6 +133,8 @@ struct ServerView {
   acl::ConfiguredUsers* configured_users = nullptr;
   acl::AuditLog* audit = nullptr;
   connection::ClientRegistry* clients = nullptr;
+  peers::PeerCalls* peers = nullptr;
+  pubsub::Invalidations* invalidations = nullptr;
   replicas::DataFileMaker* data_files = nullptr;
   request::RequestPath* path = nullptr;
   membership::Services* membership = nullptr;

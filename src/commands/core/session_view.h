@@ -6,11 +6,15 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "commands/core/client_info.h"
 
 namespace kiwi::acl {
 struct AclUser;
+}
+namespace kiwi::peers {
+class Call;
 }
 namespace kiwi::pubsub {
 class ClientTracking;
@@ -89,6 +93,8 @@ class SessionView {
   virtual SubscriptionsView& subscriptions() = 0;
   virtual pubsub::ClientTracking& tracking() = 0;
   virtual replicas::ReplicaClient& replica() = 0;
+  // The calls to other nodes that must end before the current replies are written and sent.
+  virtual std::vector<std::shared_ptr<peers::Call>>& peer_calls() = 0;
 };
 
 // Returns session.Describe(), updated with the current database, RESP version and priority.

@@ -52,7 +52,7 @@ void ScriptFlush(Context& ctx) {
   if (!IsFlushMode(ctx.args, 2)) {
     return ctx.reply.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
   }
-  ctx.keyspace.scripts().Flush();
+  ctx.keyspace.scripts().Flush(ctx.db.access().log_index);
   ctx.reply.Ok();
 }
 
@@ -82,7 +82,8 @@ constexpr CommandSpec kScriptSubcommands[] = {
     Spec("exists", Exists, -3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
          {"sha1...", "2.6.0", "O(N) where N is the number of scripts asked for",
           "Checks which of the given scripts are stored."},
-         {.tips = "request_policy:all_shards response_policy:agg_logical_and"}),
+         {.tips = "request_policy:all_shards response_policy:agg_logical_and",
+          .special = Special::kScriptShas}),
     Spec("flush", ScriptFlush, -2, kNoScript | kStale | kLogged, kNoKeys,
          {"[ASYNC | SYNC]", "2.6.0", "O(N) where N is the number of stored scripts",
           "Removes all stored scripts."},
@@ -97,7 +98,8 @@ constexpr CommandSpec kScriptSubcommands[] = {
          {.tips = kTipsForAllNodes}),
     Spec("show", ScriptShow, 3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
          {"sha1", "8.0.0", "O(N) where N is the length of the script",
-          "Returns the text of a stored script."}),
+          "Returns the text of a stored script."},
+         {.special = Special::kScriptShas}),
 };
 
 constexpr CommandSpec kScriptCommands[] = {

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <optional>
 #include <set>
 #include <sstream>
 #include <thread>
@@ -13,6 +14,7 @@
 #include "base/mutex.h"
 #include "base/process.h"
 #include "ctl/import/source.h"
+#include "request/errors.h"
 
 namespace kiwi::ctl {
 
@@ -377,7 +379,9 @@ class SourceFence::Guard {
 
   Result<Value> AskLocked(const Command& command) KIWI_REQUIRES(mu_) {
     KIWI_ASSIGN_OR_RETURN(Value reply, server_.Ask(0, command));
-    if (!reply.error) return reply;
+    // A Kiwi node passes CLIENT PAUSE on, and reports members that do not answer. That is no
+    // failure here, because each member has a guard of its own.
+    if (!reply.error || reply.text.starts_with(request::kIncompleteCode)) return reply;
     return Status(StatusCode::kInvalidArgument,
                   address_.address.ToString() + " refuses " + command[0] +
                       (command.size() > 1 ? " " + command[1] : "") + ": " + reply.text);
@@ -415,7 +419,12 @@ class SourceFence::Guard {
     state_.clients.clear();
     sentinels_.clear();
     std::istringstream lines(list.text);
+    std::optional<std::string> own_node;
     for (std::string line; std::getline(lines, line);) {
+      // A Kiwi node lists its own clients first, and then those of the other members.
+      const std::string node = NamedValue(line, ' ', "node");
+      if (!own_node) own_node = node;
+      if (node != *own_node) break;
       const std::string name = NamedValue(line, ' ', "name");
       const std::string flags = NamedValue(line, ' ', "flags");
       if (name == kImportClientName || flags.find_first_of("SM") != std::string::npos) continue;

@@ -1,8 +1,8 @@
 // Stops all servers of an import's source from taking writes (docs/decisions/086).
 //
-// CLIENT PAUSE affects one server, so the fence finds every server that takes writes or could be
-// promoted: the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has two
-// stages.
+// CLIENT PAUSE may affect only one server, so the fence finds every server that takes writes or
+// could be promoted: the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has
+// two stages.
 //
 // - Hold pauses the servers that take writes for a few seconds, and a thread keeps renewing that
 //   pause. The fence never lifts this pause, but lets it expire. An error, a signal and kill -9

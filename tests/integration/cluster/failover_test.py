@@ -6,6 +6,7 @@ import time
 import pytest
 
 from testing.cluster import ELECTION, STEADY, join, wait_equal
+from testing.contexts import in_multi
 from testing.ctl import ctl
 from testing.ports import free_port
 from testing.resp import RespError, encode, error_of, info, ok
@@ -248,12 +249,12 @@ def test_a_woken_client_without_a_leader_can_end_its_wait(start_cluster, end):
         worker.send(encode("BRPOP", "jobs", 0 if end == "leaves" else 5))
         wait_until("the worker waits", lambda: int(info(admin, "clients")["blocked_clients"]) == 1)
         # The pause keeps the pop back until the node has lost its leader.
-        ok(admin.command("CLIENT", "PAUSE", 60_000, "WRITE"))
-        assert leader.command("LPUSH", "jobs", "job") == 1
-        wait_until("the node has the job", lambda: admin.command("LLEN", "jobs") == 1)
+        push = in_multi(("CLIENT", "PAUSE", 60_000, "WRITE"), ("LPUSH", "jobs", "job"))
+        assert admin.pipeline(push)[-1] == ["OK", 1]
         ok(admin.command("FAULT.INJECT", "partition"))
         wait_until("the node knows no leader", lambda: info(admin, "replication")["master_link_status"] == "down")
-        ok(admin.command("CLIENT", "UNPAUSE"))
+        for side in (admin, leader):
+            assert side.command("CLIENT", "UNPAUSE").startswith("INCOMPLETE")
         if end == "leaves":
             wait_until("the worker is woken", lambda: int(info(admin, "clients")["blocked_clients"]) == 0)
             worker.close()

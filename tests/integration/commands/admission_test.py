@@ -207,11 +207,9 @@ def test_a_woken_client_obeys_the_state_of_its_node(cluster):
     impatient = follower.client()
     impatient_id = impatient.command("CLIENT", "ID")
     block(follower, impatient, "BLPOP", "other", 0)
-    ok(follower.command("CLIENT", "PAUSE", 600_000, "WRITE"))
-    leader.command("RPUSH", "jobs", "first")
-    leader.command("RPUSH", "other", "job")
-    for _ in range(10):  # A pop would commit within these round trips.
-        leader.command("INCR", "rounds")
+    pushes = in_multi(("CLIENT", "PAUSE", 600_000, "WRITE"), ("RPUSH", "jobs", "first"), ("RPUSH", "other", "job"))
+    assert follower.client().pipeline(pushes)[-1] == ["OK", 1, 1]
+    for _ in range(20):  # A pop would commit within these round trips to the leader.
         assert follower.command("LLEN", "jobs") == 1
     assert unanswered(worker)
     assert follower.command("CLIENT", "UNBLOCK", impatient_id) == 1 and impatient.read() is None

@@ -427,7 +427,6 @@ def test_a_cutover_from_kiwi_outlasts_a_new_leader_and_pauses_all_nodes(node, cl
         with server.client() as late:
             late.send(encode("SET", "late", 1))
             wait_until("the write waits", lambda: info(server, "clients")["blocked_clients"] == "1")
-            server.command("CLIENT", "UNPAUSE")
 
 
 @pytest.mark.slow

@@ -86,6 +86,7 @@ class FakeSession final : public SessionView {
   FakeSubscriptions& subscriptions() override { return subscribed; }
   replicas::ReplicaClient& replica() override { std::abort(); }
   pubsub::ClientTracking& tracking() override { std::abort(); }
+  std::vector<std::shared_ptr<peers::Call>>& peer_calls() override { std::abort(); }
 
   ClientInfo info{.id = 7, .address = "10.0.0.7:7", .local_address = "10.0.0.1:6379"};
   ReplyMode reply_mode = ReplyMode::kOn;

@@ -19,17 +19,26 @@ TEST(ScriptStore, RemembersOnThisNodeUntilAFlush) {
   EXPECT_NE(store.FindText("return 1").script, nullptr);
   EXPECT_EQ(store.FindText("return 2").script, nullptr);
   EXPECT_TRUE(store.Capture().empty()) << "other nodes do not have it";
-  store.Flush();
+  store.Flush(/*log_index=*/1);
   EXPECT_EQ(store.Find("a").script, nullptr);
   EXPECT_EQ(store.FindText("return 1").script, nullptr);
   EXPECT_EQ(store.script_count(), 0U);
+}
+
+TEST(ScriptStore, IgnoresCopiesFromBeforeAFlush) {
+  ScriptStore store;
+  store.Flush(/*log_index=*/7);
+  store.Remember(Script("return 1", "a"), /*as_of=*/6);
+  store.Remember(Script("return 2", "b"), /*as_of=*/7);
+  EXPECT_EQ(store.Find("a").script, nullptr);
+  EXPECT_NE(store.Find("b").script, nullptr);
 }
 
 TEST(ScriptStore, FlushFreesAllScripts) {
   ScriptStore store;
   store.Add(Script("return 1", "a"));
   store.Remember(Script("return 2", "b"));
-  store.Flush();
+  store.Flush(/*log_index=*/1);
   EXPECT_EQ(store.memory_bytes(), 0U);
   EXPECT_TRUE(store.Capture().empty());
 }
@@ -66,7 +75,7 @@ TEST(ScriptStore, KeepsNoTextThatComesOnlyOnce) {
 TEST(ScriptStore, StateSurvivesACheckpoint) {
   ScriptStore store;
   store.Add(Script("return 1", "a"));
-  store.Flush();
+  store.Flush(/*log_index=*/1);
   store.Add(Script("return 2", "b"));
   auto library = std::make_shared<StoredLibrary>("#!lua name=l\n…", "l");
   library->functions = {{.name = "F", .description = "d", .flags = 3}, {.name = "g"}};

@@ -72,6 +72,7 @@ TEST_F(ClientCommandTest, TraceAcceptsOrGeneratesAnId) {
 
 TEST_F(ClientCommandTest, KillAcceptsAnAddressOrFilters) {
   EXPECT_EQ(Do("CLIENT KILL 1.2.3.4:5"), "-ERR No such client");
+  EXPECT_EQ(Do("CLIENT KILL \"\""), "-ERR No such client");
   EXPECT_EQ(Do("CLIENT KILL 10.0.0.2:2"), "OK");
   EXPECT_EQ(Do("CLIENT KILL ID 3"), "1");
   EXPECT_EQ(closed, (std::vector<uint64_t>{2, 3}));
