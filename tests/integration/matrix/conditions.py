@@ -48,16 +48,16 @@ class RestrictedUser(Condition):
 
 
 class Switched(Condition):
-    """The commands `on` and `off` switch the condition on the node of the client."""
+    """The commands `on` and `off` switch a local option."""
 
     def __init__(self, on, off):
         self._on, self._off = on, off
 
     def enter(self, side, scenario):
-        side.control(self._on)
+        side.configure(self._on)
 
     def leave(self, side):
-        side.control(self._off)
+        side.configure(self._off)
 
 
 class Full(Condition):
@@ -69,8 +69,14 @@ class Full(Condition):
         side.control(config("maxmemory", 0))
 
 
-class Paused(Switched):
+class Paused(Condition):
     holds_writes = True
+
+    def enter(self, side, scenario):
+        side.operate(("CLIENT", "PAUSE", 600_000, "WRITE"))
+
+    def leave(self, side):
+        side.operate(("CLIENT", "UNPAUSE"))
 
 
 class ReadOnly(Condition):
@@ -81,10 +87,10 @@ class ReadOnly(Condition):
             side.control(config("replica-read-only", "no"), ("REPLICAOF", "127.0.0.1", 1))
 
     def enter(self, side, scenario):
-        side.control(config("network.read-only" if side.is_kiwi else "replica-read-only", "yes"))
+        side.configure(config("network.read-only" if side.is_kiwi else "replica-read-only", "yes"))
 
     def leave(self, side):
-        side.control(config("network.read-only" if side.is_kiwi else "replica-read-only", "no"))
+        side.configure(config("network.read-only" if side.is_kiwi else "replica-read-only", "no"))
 
 
 class Evicting(Full):
@@ -129,7 +135,7 @@ CONDITIONS = {
     "evicting": Evicting(),
     "full": Full(),
     "read_only": ReadOnly(),
-    "paused": Paused(("CLIENT", "PAUSE", 600_000, "WRITE"), ("CLIENT", "UNPAUSE")),
+    "paused": Paused(),
     "few_replicas": Switched(config("min-replicas-to-write", 5), config("min-replicas-to-write", 0)),
     "cluster_mode": ClusterMode(),
     "expired": Expired(),

@@ -18,19 +18,21 @@ from testing.server import Reference
 
 SLICE_SEED = 1
 
-in_every_part = pytest.mark.parametrize("condition, node", [(condition, node) for condition in CONDITIONS
-                                                            for node in ("standalone", "follower")])
+# Cluster clients know the nodes, so cluster mode has no spread layout.
+PARTS = [(condition, layout) for condition in CONDITIONS for layout in ("standalone", "follower", "spread")
+         if layout != "spread" or not CONDITIONS[condition].needs_one_slot]
+QUICK_WHEN_SPREAD = ("none", "paused")
 
 
 class Matrix:
     """The servers for one condition, on which its cells run one after the other."""
 
-    def __init__(self, condition, follower, seed):
+    def __init__(self, condition, layout, seed):
         scratch = Reference().start()
         reader = DataReader(scratch)
         self._seed, self._values = seed, Values(scratch)
-        self.kiwi = sides.start_kiwi(CONDITIONS[condition], follower, reader)
-        self.reference = sides.start_reference(CONDITIONS[condition], follower, reader)
+        self.kiwi = sides.start_kiwi(CONDITIONS[condition], layout, reader)
+        self.reference = sides.start_reference(CONDITIONS[condition], layout, reader)
 
     def scenario(self, cell):
         return cells.Scenario(cell, self._seed, self._values, self.kiwi.admin)
@@ -42,9 +44,10 @@ class Matrix:
         return list(compare.with_plain(scenario, seen, self.kiwi.observe(scenario.as_plain())))
 
 
-def report(cell, scenario, mismatches, seed):
+def report(cell, layout, scenario, mismatches, seed):
     replay = ["/usr/bin/python3", "-m", "pytest", "tests/integration/matrix", "--soak", f"--seed={seed}",
-              f"--build-dir={paths.build_dir}", "-k", cell.condition, f"--cell=^{re.escape(str(cell))}$"]
+              f"--build-dir={paths.build_dir}", "-k", f"{cell.condition}-{layout}",
+              f"--cell=^{re.escape(str(cell))}$"]
     lines = [f"{cell}: {compare.condensed(scenario.args)[:300]} as {scenario.user} in RESP{scenario.protocol}"]
     for aspect, *texts in mismatches:
         start = max(0, len(os.path.commonprefix(texts)) - 100)
@@ -53,34 +56,37 @@ def report(cell, scenario, mismatches, seed):
     return "\n".join([*lines, f"  replay: {shlex.join(replay)}"])
 
 
-def run_cells(condition, node, seed, pattern, count):
-    matrix = Matrix(condition, node == "follower", seed)
+def run_cells(condition, layout, seed, pattern, count):
+    matrix = Matrix(condition, layout, seed)
     table, sizes = read_table(matrix.kiwi.admin, matrix.reference.admin), all_sizes(matrix.kiwi.admin)
     chosen = [cell for cell in cells.choose(table, sizes, condition, seed, pattern, count)
-              if (cell.context == "follower") == (node == "follower")]
+              if (cell.context == "follower") == (layout == "follower")]
     failures = []
     for cell in chosen:
         scenario = matrix.scenario(cell)
         try:
             mismatches = list(unintended(cell, matrix.mismatches(scenario)))
         except Exception:
-            print(*failures, report(cell, scenario, [], seed), sep="\n")
+            print(*failures, report(cell, layout, scenario, [], seed), sep="\n")
             raise
         if mismatches:
-            failures.append(report(cell, scenario, mismatches, seed))
+            failures.append(report(cell, layout, scenario, mismatches, seed))
     if condition == "evicting" and not pattern and info(matrix.kiwi.admin, "stats")["evicted_keys"] == "0":
         failures.append("the cache has evicted nothing")
     if failures:
         pytest.fail("\n".join([f"{len(failures)} of {len(chosen)} cells differ", *failures]), pytrace=False)
 
 
-@in_every_part
-def test_a_slice(pytestconfig, condition, node):
+@pytest.mark.parametrize("condition, layout", [
+    pytest.param(condition, layout,
+                 marks=[pytest.mark.slow] * (layout == "spread" and condition not in QUICK_WHEN_SPREAD))
+    for condition, layout in PARTS])
+def test_a_slice(pytestconfig, condition, layout):
     option = pytestconfig.option
-    run_cells(condition, node, SLICE_SEED if option.seed is None else option.seed, option.cell, option.cells)
+    run_cells(condition, layout, SLICE_SEED if option.seed is None else option.seed, option.cell, option.cells)
 
 
 @pytest.mark.soak
-@in_every_part
-def test_every_pair(pytestconfig, condition, node, seed):
-    run_cells(condition, node, seed, pytestconfig.option.cell, None)
+@pytest.mark.parametrize("condition, layout", PARTS)
+def test_every_pair(pytestconfig, condition, layout, seed):
+    run_cells(condition, layout, seed, pytestconfig.option.cell, None)

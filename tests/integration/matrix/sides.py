@@ -17,19 +17,20 @@ REFERENCE_OPTIONS = {"repl-diskless-sync-delay": 0, "enable-module-command": "ye
 SENTINEL = b"{t}sentinel"  # A change of this stream tells every listener that a cell has ended.
 FOLLOWER_SETBACK_MS = 50  # A late heartbeat sets a follower's clock back by up to half of the heartbeat interval.
 ACL_LOG_FIELDS = ("context", "reason", "object", "username", "count")
+END = b"end of the cell"  # A message on this channel follows all that the node has sent to other nodes.
 MONITOR_LINE = re.compile(r"[\d.]+ \[(\d+) (\S+)\] (.*)", re.DOTALL)
 
 
-def start_kiwi(condition, follower, reader):
-    cluster = Cluster(OPTIONS | KIWI_OPTIONS | condition.options, size=3 if follower else 1).start()
+def start_kiwi(condition, layout, reader):
+    cluster = Cluster(OPTIONS | KIWI_OPTIONS | condition.options, size=1 if layout == "standalone" else 3).start()
     leader = cluster.leader()
-    node = cluster.followers()[0] if follower else leader
+    node, other = cluster.followers() or (leader, None)
     replica = Reference()
     replication.follow(replica.start(), node)
-    return Side(leader, node, condition, reader, replica)
+    return Side(leader, node, condition, reader, replica, other if layout == "spread" else None)
 
 
-def start_reference(condition, follower, reader):
+def start_reference(condition, layout, reader):
     """In cluster mode a replica stands for Kiwi's follower. Otherwise a follower must behave like a master."""
     def start():
         bus = {"cluster-port": free_port()} if condition.needs_one_slot else {}
@@ -38,7 +39,7 @@ def start_reference(condition, follower, reader):
     master = node = start()
     if condition.needs_one_slot:
         ok(master.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383))
-        if follower:
+        if layout == "follower":
             node = start()
             ok(node.command("CLUSTER", "MEET", "127.0.0.1", master.port, master.args["cluster-port"]))
             master_id = master.command("CLUSTER", "MYID")
@@ -46,20 +47,32 @@ def start_reference(condition, follower, reader):
             wait_until("the replica has the data", lambda: info(node, "replication")["master_link_status"] == "up")
         for server in (master, node):
             wait_until("the cluster is up", lambda: b"state:ok" in server.command("CLUSTER", "INFO"))
-    return Side(master, node, condition, reader)
+    return Side(master, node, condition, reader, other=master if layout == "spread" else None)
 
 
 class Side:
-    """A `node` that gets the requests, the `leader` that loads its data, and a Valkey `replica` if the node is Kiwi."""
+    """A `node` that gets the requests, the `leader` that loads its data, and a Valkey `replica` if the node is Kiwi.
 
-    def __init__(self, leader, node, condition, reader, replica=None):
+    With an `other` node, the connections are spread. The listener and the operator, who pauses and unblocks clients,
+    connect to that node, and the client that fills a key for a blocked one connects to the leader.
+    """
+
+    def __init__(self, leader, node, condition, reader, replica=None, other=None):
         self.is_kiwi = replica is not None
-        self._node, self._nodes, self._condition, self._reader = node, {leader, node}, condition, reader
-        self._loader, self.admin, self._listener, self._monitor = leader.client(), *(node.client() for _ in range(3))
+        self._spread, other, waker_node = (True, other, leader) if other else (False, node, node)
+        self._node, self._nodes, self._condition, self._reader = node, {leader, node, other}, condition, reader
+        self._loader, self.admin, self._monitor = leader.client(), node.client(), node.client()
+        self._listener, self._operator = other.client(), other.client() if other is not node else self.admin
+        # These connections reach each node on which a client of a cell may wait.
+        self._watchers = [self.admin, *[self._loader] * (waker_node is not node)]
         self._replica = replica and replica.client()
-        self._actor, self._waker = redis_diff.Client(node.port, 2), redis_diff.Client(node.port, 2)
+        self._actor, self._waker = redis_diff.Client(node.port, 2), redis_diff.Client(waker_node.port, 2)
         self._actor_id, self._listener_id = self._actor.call("CLIENT", "ID"), self._listener.command("CLIENT", "ID")
         self._admin_address = "127.0.0.1:%d" % self.admin.sock.getsockname()[1]
+        # MONITOR and SLOWLOG show one node, so both sides leave out a waker that Kiwi has on another node.
+        self._waker_address = self._spread and "127.0.0.1:%d" % self._waker.socket.getsockname()[1]
+        if self._spread:
+            self._waker.call("CLIENT", "SETNAME", "admin")
         self._sentinels = 0
         self.write(("CLIENT", "SETNAME", "admin"))
         self.control(("CLIENT", "SETNAME", "admin"), *[("READONLY",)] * condition.needs_one_slot)
@@ -73,6 +86,15 @@ class Side:
     def control(self, *commands):
         """Sends commands that must succeed to the node."""
         return list(map(ok, self.admin.pipeline(commands)))
+
+    def configure(self, command):
+        """Changes a local option on each node to which a client of a cell sends requests."""
+        for client in self._watchers:
+            ok(client.command(*command))
+
+    def operate(self, command):
+        """Sends a command that must act on the clients of all nodes."""
+        ok(self._operator.command(*command))
 
     def on_every_node(self, *command):
         for node in self._nodes:
@@ -154,7 +176,9 @@ class Side:
         self._condition.enter(self, scenario)
         self._waker.send(scenario.waking)
         replies, waited = self._read(self._waker, len(scenario.waking), blocked)
-        self.control(("CLIENT", "UNBLOCK", self._actor_id))
+        if self._spread:
+            self.control(("DBSIZE",))  # The node has applied the waker's write once it answers a read.
+        self.operate(("CLIENT", "UNBLOCK", self._actor_id))
         return {"replies": [self._actor.read(), *replies], "waited": [blocked, waited]}
 
     def _read(self, client, count, blocked_before):
@@ -168,7 +192,8 @@ class Side:
 
     def _waits(self, client, blocked_before):
         wait_until("the client gets a reply or is blocked", pause=0.0002, condition=lambda: (
-            client.has_reply() or int(info(self.admin, "clients")["blocked_clients"]) > blocked_before))
+            client.has_reply()
+            or sum(int(info(watcher, "clients")["blocked_clients"]) for watcher in self._watchers) > blocked_before))
         return not client.has_reply()
 
     def _catch_up(self, replica=None):
@@ -183,20 +208,29 @@ class Side:
         lines = []
         while True:
             db, source, text = MONITOR_LINE.match(self._monitor.read()).groups()
-            if source != self._admin_address:
+            if source not in (self._admin_address, self._waker_address):
                 lines.append(f"{db} {'lua' if source == 'lua' else 'client'} {text}")
             elif text.startswith('"ECHO"'):
                 return lines
 
     def _pushes(self):
-        """Returns the messages in their order, and the set of invalidated keys, in which "*" stands for all."""
-        messages, keys, ended = [], set(), False
-        while not (ended and SENTINEL in keys):
+        """Returns the messages in their order, and the set of invalidated keys, in which "*" stands for all.
+
+        If the connections are spread, the events of writes come first, because they take another route than the rest.
+        """
+        messages, keys, ended, drained = [], set(), False, not self._spread
+        if self._spread:
+            assert self.control(("PUBLISH", END, "")) == [1]
+        while not (ended and drained and SENTINEL in keys):
             kind, *parts = self._listener.read()
             if kind == b"invalidate":
                 keys.update(parts[0] or [b"*"])
+            elif parts[1] == END:
+                drained = True
             elif parts[1].endswith(SENTINEL):
                 ended |= parts[2] == b"xadd"
             elif BALLAST not in parts[1]:
                 messages.append(b"%s %s" % (parts[1].removeprefix(b"__keyspace@"), parts[2]))
+        if self._spread:
+            messages.sort(key=lambda message: not re.match(rb"\d+__:", message) or message.endswith(b" keymiss"))
         return messages, sorted(key for key in keys - {SENTINEL} if BALLAST not in key)
