@@ -248,9 +248,10 @@ def test_settings_and_cursors_carry_over_to_another_node(nodes):
         keys.update(found)
     assert len(keys) == 1000
 
+    pooled = connect(far, ("GET", "k"))  # A new connection would catch up anyway, to confirm its login.
     ok(leader.command("FAULT.INJECT", "delay", 50, "from", leader.id, "to", far.id))
     ok(near.command("CONFIG", "SET", "maxmemory", 10**9))
-    assert far.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"1000000000"]
+    assert pooled.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"1000000000"]
 
 
 def test_in_cluster_mode_the_commands_stay_on_their_node(start_cluster):
