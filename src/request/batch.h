@@ -73,8 +73,7 @@
 //   RUNNING  -> QUEUED     RunPass, if a request needs a worker (Step::kMoveToWorker).
 //   RUNNING  -> QUEUED     Complete, if a worker must first write deferred replies. The same detour
 //                          applies to all other arrows into RETURNING.
-//   RUNNING  -> PARKED     Complete, if the replies wait for other nodes, as that of SUBSCRIBE
-//   does.
+//   RUNNING  -> PARKED     Complete, if the replies wait for other nodes, as for SUBSCRIBE.
 //                          PeerCalls then calls Complete again. This too applies to all arrows
 //                          into RETURNING.
 //   PARKED   -> RETURNING  RunWoken, if it rejects the command.

@@ -69,8 +69,11 @@ std::optional<Step> PeerLookups::LookUpScripts(Batch& batch, Request& request,
                                                commands::Args shas) {
   if (!request.looked_up) {
     constexpr size_t kShaLength = 40;
+    // The request shares its link with forwarded writes, so a client must not choose its size.
+    constexpr size_t kShasMax = 1000;
     FindScripts missing;
     for (const std::string_view sha : shas) {
+      if (missing.shas.size() == kShasMax) break;
       if (sha.size() != kShaLength || scripts_.Find(sha).script != nullptr) continue;
       std::string lower = AsciiLower(sha);
       if (scripts_.Find(lower).script == nullptr) missing.shas.push_back(std::move(lower));
