@@ -50,6 +50,8 @@ std::shared_ptr<Call> PeerCalls::Ask(std::string_view request, int64_t timeout_m
   MutexLock lock(mu_);
   const std::string payload = Encode(++last_id_).append(request);
   for (const raft::NodeId peer : others_) {
+    // A greeting shows that the peer runs, even if this node cannot connect to it.
+    if (not_running_.contains(peer) && !greeted_.contains(peer)) continue;
     int64_t deadline_ns = now_ns;
     if (!stopped_ && greeted_.contains(peer) && wire_->Send(peer, kCallKind, payload).ok())
       deadline_ns =
@@ -151,7 +153,17 @@ void PeerCalls::SetMembers(const raft::Membership& membership) {
   any_ = asks_ && !others_.empty();
 }
 
+void PeerCalls::SetNotRunning(raft::NodeId peer, bool not_running) {
+  MutexLock lock(mu_);
+  if (not_running) {
+    not_running_.insert(peer);
+  } else {
+    not_running_.erase(peer);
+  }
+}
+
 void PeerCalls::OnPeerUp(raft::NodeId peer) {
+  SetNotRunning(peer, false);
   // This fails only if the stream has broken again, and the next one gets its own greeting.
   (void)wire_->Send(peer, kGreetingKind, Encode(self_));
 }

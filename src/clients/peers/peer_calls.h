@@ -4,7 +4,8 @@
 // Requests bypass the log, so they work without a quorum. No thread waits for an answer, and every
 // call ends within its timeout. A member that is disconnected costs no wait at all. One that hangs
 // costs a single timeout: later calls still send it their requests, but do not wait for it until
-// it has answered again.
+// it has answered again. A member that is known not to be running has no clients, so it is left
+// out.
 #pragma once
 
 #include <atomic>
@@ -23,6 +24,7 @@
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/mutex.h"
+#include "base/random.h"
 #include "base/status.h"
 #include "base/thread.h"
 #include "raft/core/types.h"
@@ -98,7 +100,9 @@ class PeerCalls {
 
   // --- peers; these methods never block ---
   void SetMembers(const raft::Membership& membership) KIWI_EXCLUDES(mu_);
-  void OnPeerUp(raft::NodeId peer);                         // The link to `peer` is up.
+  // Reports whether the latest attempt to connect has shown that `peer` is not running.
+  void SetNotRunning(raft::NodeId peer, bool not_running) KIWI_EXCLUDES(mu_);
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(mu_);      // The link to `peer` is up.
   void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(mu_);    // The link to `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload)
@@ -123,10 +127,12 @@ class PeerCalls {
   std::vector<raft::NodeId> others_ KIWI_GUARDED_BY(mu_);
   // The peers that have said that they take calls, which version 0.9 does not.
   std::set<raft::NodeId> greeted_ KIWI_GUARDED_BY(mu_);
+  std::set<raft::NodeId> not_running_ KIWI_GUARDED_BY(mu_);
   // For each peer, the time of the first request that was sent after its latest answer.
   std::map<raft::NodeId, int64_t> asked_since_ns_ KIWI_GUARDED_BY(mu_);
   std::map<uint64_t, std::shared_ptr<Call>> calls_ KIWI_GUARDED_BY(mu_);  // By id.
-  uint64_t last_id_ KIWI_GUARDED_BY(mu_) = 0;
+  // Starts at random, so that a late answer to an earlier run of this node matches no call.
+  uint64_t last_id_ KIWI_GUARDED_BY(mu_) = EntropySeed();
   bool stopped_ KIWI_GUARDED_BY(mu_) = false;
 
   ServiceThread thread_;  // Declared last, because it uses the other fields.

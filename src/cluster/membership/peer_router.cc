@@ -175,6 +175,10 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
     (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }
 
+void PeerRouter::OnServiceDialFailed(raft::NodeId peer, bool not_running) {
+  parts_.clients.calls->SetNotRunning(peer, not_running);
+}
+
 void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
   if (end == raft::ServiceEnd::kOurs) {
     parts_.node->proposer().OnLinkDown(peer);

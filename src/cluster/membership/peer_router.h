@@ -105,6 +105,7 @@ class PeerRouter final : public raft::Peers,
   void OnUnreachable(raft::NodeId peer) override;
   void OnService(raft::NodeId from, raft::ServiceKind kind, std::string&& payload) override;
   void OnServiceUp(raft::NodeId peer) override;
+  void OnServiceDialFailed(raft::NodeId peer, bool not_running) override;
   void OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) override;
   void OnToldRemoved(raft::NodeId by) override;
   void OnPeerIdentity(const raft::PeerIdentity& peer) override;

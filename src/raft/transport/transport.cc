@@ -809,6 +809,10 @@ void Transport::Impl::DialFailed(Peer& peer, StreamKind stream, LinkError error,
   ++dial.failures;
   BackOff(dial);
   UpdateBreaker(peer);
+  if (stream == StreamKind::kService) {
+    handler_->OnServiceDialFailed(peer.address.id,
+                                  error == LinkError::kRefused && peer.address.other_port == 0);
+  }
   const std::string text(reason.message());
   if (dial.elsewhere || std::exchange(dial.last_error, text) == text) return;
   KIWI_LOG(kWarn,

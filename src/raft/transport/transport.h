@@ -152,6 +152,9 @@ class TransportHandler {
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
   // Reports that this node's service stream to the peer is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
+  // Reports a failed attempt to open the service stream. `not_running` is true if the peer's host
+  // has answered that nothing listens at the peer's only known address.
+  virtual void OnServiceDialFailed(NodeId /*peer*/, bool /*not_running*/) {}
   // Reports that a peer has refused this node because the cluster has removed it, or has replaced
   // its disk. Called for each refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}

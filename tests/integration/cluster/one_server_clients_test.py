@@ -31,7 +31,11 @@ def assert_closed(client):
 
 
 def wait_linked(cluster):
-    wait_until("all nodes reach each other", lambda: all(n.ask("CLIENT", "UNPAUSE") == "OK" for n in cluster.servers))
+    clients = [connect(node) for node in cluster.servers]
+    ids = {client.id for client in clients}
+    wait_until("all nodes reach each other", lambda: all(ids <= set(listed(client)) for client in clients))
+    for client in clients:
+        client.close()
 
 
 def cut(a, b):
@@ -131,11 +135,10 @@ def test_a_pause_holds_the_writes_of_all_nodes(nodes):
     assert sorted(writer.read() for writer in writers) == [1, 2, 3]
 
 
-@pytest.mark.parametrize("fault", ["pause", "kill"])
-def test_a_node_that_does_not_answer_is_named(cluster, nodes, fault):
+def test_a_node_that_does_not_answer_is_named(cluster, nodes):
     leader, live, silent = nodes
     admin, victim, unreachable = connect(leader), connect(live), connect(silent)
-    getattr(silent, fault)()
+    silent.pause()
     for command in (("KILL", "ID", unreachable.id), ("UNBLOCK", unreachable.id), ("KILL", "TYPE", "pubsub"),
                     ("PAUSE", 600_000, "WRITE"), ("UNPAUSE",)):
         assert error_of(admin.command("CLIENT", *command)).startswith(f"INCOMPLETE node {silent.id} did not answer")
@@ -150,8 +153,26 @@ def test_a_node_that_does_not_answer_is_named(cluster, nodes, fault):
     assert admin.command("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
     assert live.command("PUBLISH", "news", "x") == 1
 
-    silent.resume() if fault == "pause" else silent.start()
+    silent.resume()
     wait_linked(cluster)
+
+
+def test_a_node_that_is_not_running_has_no_clients(cluster, nodes):
+    leader, live, dead = nodes
+    admin, gone = connect(leader), connect(dead)
+    subscriber = connect(live, ("SUBSCRIBE", "news"))
+    dead.kill()
+    wait_until("its port is found closed", lambda: admin.command("CLIENT", "UNBLOCK", gone.id) == 0)
+    assert admin.command("CLIENT", "KILL", "ID", gone.id) == 0
+    assert admin.command("CLIENT", "KILL", "TYPE", "pubsub") == 1
+    assert_closed(subscriber)
+    assert admin.pipeline([("CLIENT", "PAUSE", 600_000, "WRITE"), ("CLIENT", "UNPAUSE")]) == ["OK", "OK"]
+    assert error_of(admin.command("CLIENT", "TRACKING", "ON", "REDIRECT", gone.id)).endswith("does not exist")
+
+    dead.start()
+    wait_linked(cluster)
+    cut(leader, dead)
+    assert error_of(admin.command("CLIENT", "UNPAUSE")).startswith(f"INCOMPLETE node {dead.id} ")
 
 
 def test_a_node_stops_while_clients_wait_for_another(nodes):

@@ -77,6 +77,21 @@ TEST_F(PeerCallsTest, SendsNothingToAPeerThatHasNotGreeted) {
   EXPECT_TRUE(sent[3].empty());
 }
 
+TEST_F(PeerCallsTest, LeavesOutAPeerThatIsNotRunning) {
+  const auto silent = [&] {
+    const auto call = calls.Ask("request", 100);
+    Reply(2, Answer());
+    calls.OnPeerDown(3);
+    return call->outcome().silent;
+  };
+  calls.SetNotRunning(3, true);
+  EXPECT_EQ(silent(), Nodes({3})) << "its own link to this node is still up";
+  calls.OnPeerSilent(3);
+  EXPECT_EQ(silent(), Nodes());
+  calls.OnPeerUp(3);
+  EXPECT_EQ(silent(), Nodes({3})) << "it runs, but has not greeted";
+}
+
 TEST_F(PeerCallsTest, WaitsForAHungPeerOnlyOnce) {
   calls.Ask("first", 100);
   Reply(2, Answer());
