@@ -263,6 +263,10 @@ fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_
 scripts: build ## compare random Lua programs with Valkey (SEED=7)
 	@$(SOAK) tests/integration/commands/lua_test.py
 
+redis-8: test-deps programs ## compare streams, hash fields and newer commands with Redis 8.8 (needs micromamba; SEED=7)
+	@deps/peers.sh
+	@$(SOAK) tests/integration/commands/redis_8_test.py tests/integration/commands/redis_model_test.py
+
 bounds: test-deps programs ## compare the time and memory of every command and value with its charge (SEED=7)
 	@$(SOAK) tests/integration/matrix/cost_test.py
 

@@ -77,8 +77,10 @@ class ChangeListener {
   // An expired key was removed. It was already invisible, so this does not count as a change.
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
   // A hash was removed because all its fields had expired. This does not count as a change of the
-  // key.
-  virtual void OnHashExpired(int db, std::string_view key) { OnKeyExpired(db, key); }
+  // key. `hash` is valid only during the call.
+  virtual void OnHashExpired(int db, std::string_view key, const Object& /*hash*/) {
+    OnKeyExpired(db, key);
+  }
   // A command removed expired fields from a hash that is still live. OnKeyChanged follows for the
   // same key.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,

@@ -48,11 +48,13 @@ void Edit::RemoveExpired(int64_t now_ms) {
   } else {
     impl_.expired_fields += object_->body()->size();
   }
-  impl_.FreeObject(TakeOut());
+  Object* const expired = TakeOut();
   if (auto* const watch = impl_.slot_watch.listener()) watch->OnKeyChanged(slot_, key_);
-  if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
-  by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
-              : impl_.listener->OnHashExpired(db_index_, key_);
+  if (impl_.listener != nullptr && !IsHiddenSlot(impl_, slot_)) {
+    by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
+                : impl_.listener->OnHashExpired(db_index_, key_, *expired);
+  }
+  impl_.FreeObject(expired);
 }
 
 void Edit::FieldExpiriesChanged() {

@@ -118,6 +118,13 @@ def without_times(reply, before=None):
     return "any" if is_time or before in (b"idle", b"inactive", b"active-time", b"radix-tree-nodes") else reply
 
 
+def without_lag(reply, before=None):
+    """Normalizes a stream's description for Valkey, which has faults in these fields. Kiwi follows Redis 8.8."""
+    if isinstance(reply, list):
+        return [without_lag(part, reply[i - 1] if i else None) for i, part in enumerate(reply)]
+    return "any" if before in (b"lag", b"entries-read") else reply
+
+
 def rounded_scores(reply):
     """Normalizes stored distances, because the last bit of a sine differs between C libraries."""
     if isinstance(reply, (list, tuple)):
@@ -174,7 +181,7 @@ def same(args, kiwi, redis):
     if name in (b"hrandfield", b"srandmember", b"zrandmember"):
         return not isinstance(kiwi, list) or len(kiwi) == len(redis)
     if name == b"xinfo":
-        return without_times(kiwi) == without_times(redis)
+        return without_lag(without_times(kiwi)) == without_lag(without_times(redis))
     if name == b"xpending" and kiwi and isinstance(kiwi[0], list):
         return [row[:2] + row[3:] for row in kiwi] == [row[:2] + row[3:] for row in redis]
     if name in (b"ttl", b"expiretime"):
@@ -207,6 +214,10 @@ def walk(client, command, *options):
             return elements
 
 
+def describe_stream(client, key):
+    return without_lag(without_times(client.call("XINFO", "STREAM", key, "FULL", "COUNT", "0")))
+
+
 def contents(client):
     """Returns the contents of the first databases as {(db, key): (type, value, expiry)}."""
     everything = {}
@@ -230,7 +241,7 @@ def contents(client):
                 if len(walk(client, ["ZSCAN", key], "COUNT", 7)) < 2 * client.call("ZCARD", key):
                     value = "ZSCAN and ZRANGE differ"
             elif kind == "+stream":
-                value = without_times(client.call("XINFO", "STREAM", key, "FULL", "COUNT", "0"))
+                value = describe_stream(client, key)
             elif kind == "+list":
                 value = client.call("LRANGE", key, "0", "-1")
             else:
@@ -331,8 +342,7 @@ class Comparison:
                 for client in (self.kiwi, self.redis):
                     kind = client.call("TYPE", "dumped")
                     if kind == "+stream":
-                        a, b = (without_times(client.call("XINFO", "STREAM", name, "FULL", "COUNT", "0"))
-                                for name in (key, "dumped"))
+                        a, b = (describe_stream(client, name) for name in (key, "dumped"))
                         if a != b:
                             self.report("the restored stream %r" % key, a, b)
                         continue

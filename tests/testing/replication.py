@@ -46,7 +46,7 @@ def replicated_part(held):
     """Returns what a copy must share with its source. Servers print the same score with different digits."""
     kind, *rest = held
     if kind == "+stream":
-        return kind, without_fields(without_redis_8(rest[0]), b"entries-read", b"lag", b"active-time"), *rest[1:]
+        return kind, without_fields(without_redis_8(rest[0]), b"active-time"), *rest[1:]
     if kind == "+zset":
         return kind, (rest[0][::2], [float(score) for score in rest[0][1::2]]), *rest[1:]
     return held

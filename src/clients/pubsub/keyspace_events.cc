@@ -2,14 +2,32 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
 #include "base/hash.h"
+#include "keyspace/settings.h"
+#include "keyspace/types/hash_value.h"
 
 namespace kiwi::pubsub {
 
 using keyspace::EventClass;
+
+namespace {
+
+// Returns the fields that the subkey events of an expired hash name. The hash is removed in one
+// step whatever its size, so the limit keeps that step short. The event `del` tells of the other
+// fields.
+std::vector<std::string_view> FieldsToName(const keyspace::Object& hash) {
+  constexpr size_t kFieldsMax = 16'384;
+  const keyspace::HashReader reader(hash);
+  std::vector<std::string_view> fields(std::min(reader.size(), kFieldsMax));
+  for (size_t i = 0; i < fields.size(); ++i) fields[i] = reader.At(i).field;
+  return fields;
+}
+
+}  // namespace
 
 void KeyspaceEvents::OnKeyChanged(const keyspace::KeyChange& change) {
   next_.OnKeyChanged(change);
@@ -38,18 +56,28 @@ void KeyspaceEvents::OnKeyExpired(int db, std::string_view key) {
   if (Wanted(EventClass('x'))) Publish('x', "expired", db, key);
 }
 
-void KeyspaceEvents::OnHashExpired(int db, std::string_view key) {
+// The event belongs to the class x in Valkey, and to h in Redis. Either class selects it.
+char KeyspaceEvents::ClassOfExpiredFields() const {
+  if (Wanted(EventClass('x'))) return 'x';
+  return Wanted(EventClass('h')) ? 'h' : '\0';
+}
+
+void KeyspaceEvents::OnHashExpired(int db, std::string_view key, const keyspace::Object& hash) {
   next_.OnKeyExpired(db, key);
   if (feed_.any()) feed_.NoteExpired(db, key);
-  if (Wanted(EventClass('x'))) Publish('x', "hexpired", db, key);
+  if (const char event_class = ClassOfExpiredFields(); event_class != 0) {
+    Publish(event_class, "hexpired", db, key);
+    if (Wanted(keyspace::kSubkeyChannels))
+      PublishFields(event_class, "hexpired", db, key, FieldsToName(hash));
+  }
   if (Wanted(EventClass('g'))) Publish('g', "del", db, key);
 }
 
 void KeyspaceEvents::OnFieldsExpired(int db, std::string_view key,
                                      const keyspace::ExpiredFields& fields) {
   if (fields.followed && feed_.any()) feed_.NoteExpiredFields(db, key, fields);
-  const char event_class = fields.overwritten ? 'h' : 'x';
-  if (!Wanted(EventClass(event_class))) return;
+  const char event_class = fields.overwritten ? 'h' : ClassOfExpiredFields();
+  if (event_class == 0 || !Wanted(EventClass(event_class))) return;
   Publish(event_class, "hexpired", db, key);
   PublishFields(event_class, "hexpired", db, key,
                 std::vector<std::string_view>(fields.names.begin(), fields.names.end()));

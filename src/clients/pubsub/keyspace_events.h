@@ -35,7 +35,7 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   // --- keyspace::ChangeListener ---
   void OnKeyChanged(const keyspace::KeyChange& change) override;
   void OnKeyExpired(int db, std::string_view key) override;
-  void OnHashExpired(int db, std::string_view key) override;
+  void OnHashExpired(int db, std::string_view key, const keyspace::Object& hash) override;
   void OnFieldsExpired(int db, std::string_view key,
                        const keyspace::ExpiredFields& fields) override;
   void OnCommandDone(const keyspace::Db& db) override;
@@ -79,6 +79,8 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     return keyspace_.Get(&keyspace::KeyspaceOptions::notify_keyspace_events);
   }
   bool Wanted(int64_t some) const { return channels_.has_listeners() && (classes() & some) != 0; }
+  // Returns the class under which an expired field is reported, or 0 if none is wanted.
+  char ClassOfExpiredFields() const;
   void Publish(char event_class, std::string_view event, int db, std::string_view key);
   void PublishFields(char event_class, std::string_view event, int db, std::string_view key,
                      std::span<const std::string_view> fields);

@@ -3,6 +3,7 @@
 #include <limits>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/thresholds.h"
@@ -80,6 +81,15 @@ bool FindGroup(Context& ctx, const StreamGroup** group) {
   return *group != nullptr;
 }
 
+// Returns the value of ENTRIESREAD, limited to the number of entries that were ever added. `stream`
+// is null if it does not exist yet.
+int64_t EntriesRead(const Context& ctx, const GroupOptions& options, const Stream* stream) {
+  const uint64_t added = stream != nullptr ? stream->entries_added : 0;
+  const bool limited = ctx.db.access().feature_level >= keyspace::kBoundedLagLevel &&
+                       std::cmp_greater(options.entries_read, added);
+  return limited ? static_cast<int64_t>(added) : options.entries_read;
+}
+
 void GroupCreate(Context& ctx) {
   GroupOptions options;
   if (!ParseGroupOptions(ctx, /*creates=*/true, &options)) return;
@@ -92,7 +102,7 @@ void GroupCreate(Context& ctx) {
     return;
   }
   StreamGroup group(ctx.args[3]);
-  group.entries_read = options.entries_read;
+  group.entries_read = EntriesRead(ctx, options, stream);
   if (UpToNul(ctx.args[4]) == "$") {
     if (stream != nullptr) group.last_id = stream->last_id;
   } else if (!StreamIdArg(ctx, ctx.args[4], &group.last_id)) {
@@ -118,7 +128,7 @@ void GroupSetId(Context& ctx) {
   StreamWriter stream(ctx.db, ctx.args[2], kGroups);
   stream->ChangeGroup(ctx.args[3], [&](StreamGroup& group) {
     group.last_id = last ? stream->last_id : id;
-    group.entries_read = options.entries_read;
+    group.entries_read = EntriesRead(ctx, options, &*stream);
   });
   ctx.reply.Ok();
 }
@@ -600,14 +610,17 @@ void ReplyNumber(ReplyWriter& reply, std::string_view name, int64_t number) {
 }
 
 // Replies with the group's entries-read and lag fields. A value that is unknown is sent as null.
-void ReplyProgress(ReplyWriter& reply, const Stream& stream, const StreamGroup& group) {
+void ReplyProgress(Context& ctx, const Stream& stream, const StreamGroup& group) {
+  ReplyWriter& reply = ctx.reply;
   const auto reply_known = [&](std::string_view name, std::optional<int64_t> number) {
     reply.Bulk(name);
     number ? reply.Integer(*number) : reply.Null();
   };
   const bool known = group.entries_read != StreamGroup::kUnknown;
   reply_known("entries-read", known ? std::optional(group.entries_read) : std::nullopt);
-  reply_known("lag", stream.Lag(group));
+  // A script may store the lag, so all members must compute it in the same way.
+  const bool bounded = ctx.db.access().feature_level >= keyspace::kBoundedLagLevel;
+  reply_known("lag", bounded ? stream.Lag(group) : stream.CountedLag(group));
 }
 
 void ReplyId(ReplyWriter& reply, std::string_view name, StreamId id) {
@@ -646,7 +659,7 @@ void InfoGroups(Context& ctx) {
     ReplyNumber(ctx.reply, "consumers", static_cast<int64_t>(group->consumer_count()));
     ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(group->pending().size()));
     ReplyId(ctx.reply, "last-delivered-id", group->last_id);
-    ReplyProgress(ctx.reply, *stream, *group);
+    ReplyProgress(ctx, *stream, *group);
   });
 }
 
@@ -659,7 +672,7 @@ bool ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
   reply.Map(has_released ? 8 : 7);
   ReplyName(reply, group.name);
   ReplyId(reply, "last-delivered-id", group.last_id);
-  ReplyProgress(reply, stream, group);
+  ReplyProgress(ctx, stream, group);
   ReplyNumber(reply, "pel-count", static_cast<int64_t>(group.pending().size()));
   if (has_released)
     ReplyNumber(reply, "nacked-count", static_cast<int64_t>(group.released().size()));

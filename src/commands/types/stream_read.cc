@@ -503,14 +503,27 @@ std::string QueueOfGroup(Args args) {
   return (read.claim_idle_ms ? kClaimingQueue : kPlainQueue) + std::string(read.group);
 }
 
+// Returns false if no entry that XNACK has released is still in the stream. This runs after every
+// change of the key, so it gives up after a few deleted entries, and lets a woken client search.
+bool MayOfferReleased(const Stream& stream, const StreamGroup& group) {
+  constexpr int kLookupsMax = 16;
+  int lookups = 0;
+  bool offers = false;
+  StreamLookup entries(stream);
+  group.released().VisitFrom(0, [&](const keyspace::ReleasedEntry& entry) {
+    offers = ++lookups > kLookupsMax || entries.Find(entry.id) != nullptr;
+    return !offers;
+  });
+  return offers;
+}
+
 // Blocking::servable for XREADGROUP. Wakes one client at a time, since each may take all available
 // entries.
 size_t GroupReaders(const Object& object, std::string_view queue) {
   const Stream& stream = StreamOf(object);
   const StreamGroup* const group = stream.FindGroup(queue.substr(1));
   if (group == nullptr) return Blocking::kGone;
-  const bool offers_released = queue[0] == kClaimingQueue && !group->released().empty() &&
-                               StreamLookup(stream).Find(group->released().back().id) != nullptr;
+  const bool offers_released = queue[0] == kClaimingQueue && MayOfferReleased(stream, *group);
   return offers_released || HasUndelivered(stream, *group) ? 1 : 0;
 }
 

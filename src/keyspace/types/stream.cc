@@ -307,6 +307,16 @@ void Stream::NoteRead(StreamGroup& group, StreamId id) const {
 }
 
 std::optional<int64_t> Stream::Lag(const StreamGroup& group) const {
+  const auto size = static_cast<int64_t>(size_);
+  if (group.last_id < first_entry_ && max_deleted_id < first_entry_) return size;
+  const std::optional<int64_t> counted = CountedLag(group);
+  if (!counted || (*counted >= 0 && *counted <= size)) return counted;
+  // The counters are wrong, so the lag is known only at either end of the stream.
+  if (group.last_id < first_entry_) return size;
+  return group.last_id >= last_entry_ ? std::optional<int64_t>(0) : std::nullopt;
+}
+
+std::optional<int64_t> Stream::CountedLag(const StreamGroup& group) const {
   if (entries_added == 0 || size_ == 0) return 0;
   int64_t read = group.entries_read;
   if (read == StreamGroup::kUnknown || MayHaveGapsFrom(group.last_id)) {

@@ -147,8 +147,11 @@ class Stream : public StreamEntries {
   // Advances the group's last_id and entries_read past `id`, which must be the next entry for the
   // group to read.
   void NoteRead(StreamGroup& group, StreamId id) const;
-  // Returns how many entries the group has not read yet, if that is known.
+  // Returns how many of the stream's entries the group has not read yet, if that is known.
   std::optional<int64_t> Lag(const StreamGroup& group) const;
+  // Returns the lag according to the counters. Unlike Lag, it includes trimmed entries, and may be
+  // any number if a client has set a counter.
+  std::optional<int64_t> CountedLag(const StreamGroup& group) const;
 
   size_t memory_bytes() const {
     return StreamEntries::memory_bytes() + groups_.memory_bytes() + group_bytes_ +

@@ -19,6 +19,8 @@ FUTURE_MS = 4102444800000
 STREAM = [*((f"XADD s {i} f v", f"{i}-0") for i in range(1, 6)), ("XGROUP CREATE s g 0", "OK"),
           ("XREADGROUP GROUP g c COUNT 3 STREAMS s >", ...)]
 
+LAG = "EVAL \"local group = redis.call('XINFO', 'GROUPS', 's')[1] return {group[10], group[12]}\" 1 s"
+
 
 def claimed(*entries):
     """Returns the reply of XREADGROUP CLAIM for pairs of an id and its earlier deliveries."""
@@ -59,6 +61,11 @@ DIALOGUES = {
         ("XREADGROUP GROUP g d CLAIM 9999999 STREAMS s >", claimed((4, 1), (2, 1), (5, 0))),
         ("XREADGROUP GROUP g d CLAIM 9999999 STREAMS s >", None), ("XPENDING s g", [5, "1-0", "5-0", [["d", "5"]]]),
         ("XREADGROUP GROUP g d CLAIM -1 STREAMS s >", "ERR min-idle-time must be a positive integer")],
+    "entries_read_and_lag": [
+        *STREAM, (LAG, [3, 2]), ("XTRIM s MAXLEN 1", 4), (LAG, [3, 1]), ("XGROUP SETID s g $ ENTRIESREAD 99", "OK"),
+        (LAG, [5, 0]), ("XADD s 6 f v", "6-0"), (LAG, [5, 1]), ("XGROUP DESTROY s g", 1),
+        ("XGROUP CREATE s g $ ENTRIESREAD 99", "OK"), (LAG, [6, 0]), ("DEL s", 1),
+        ("XGROUP CREATE s g $ MKSTREAM ENTRIESREAD 99", "OK"), (LAG, [0, 0])],
     "producers": [
         (f"XADD s {FUTURE_MS} f v", ...), ("XCFGSET s IDMP-MAXSIZE 2", "OK"),
         *((f"XADD s {option} * {fields}", f"{FUTURE_MS}-{seq}") for option, fields, seq in (
@@ -139,6 +146,20 @@ def test_a_stream_keeps_the_limits_of_its_creation(node):
         assert node.command("XLEN", key) == length
 
 
+def test_lag_stays_within_the_stream_if_the_counters_are_wrong(node):
+    """Redis reports -2, 6 and 7."""
+    play(node, [*STREAM, ("XTRIM s MAXLEN 3", 2), ("XGROUP SETID s g $ ENTRIESREAD 5", "OK"),
+                ("XSETID s 5 ENTRIESADDED 3", "OK"), (LAG, [5, 0]), ("XSETID s 5 ENTRIESADDED 11", "OK"), (LAG, [5, 0]),
+                ("XGROUP SETID s g 4 ENTRIESREAD 4", "OK"), (LAG, [4, None])])
+
+
+def test_feature_level_1_keeps_the_lag_of_version_0_9_in_writes(start_node):
+    node = start_node({"raft.feature-level-max": 1})
+    stored = LAG.replace("local", "redis.call('SET', 's:copy', 1) local")
+    play(node, [*STREAM, ("XTRIM s MAXLEN 1", 4), (stored, [3, 2]), (LAG, [3, 1]),
+                ("XGROUP SETID s g $ ENTRIESREAD 99", "OK"), (stored, [99, -94]), (LAG, [99, 0])])
+
+
 def test_the_scans_of_claim_are_bounded(node):
     node.command("EVAL", "for i = 1, 5000 do redis.call('XADD', 's', i, 'f', 'v') end", 1, "s")
     play(node, [("XGROUP CREATE s g 0", "OK"), ("XREADGROUP GROUP g c STREAMS s >", ...),
@@ -211,6 +232,19 @@ def test_a_waiting_claim_gets_a_released_or_idle_entry(server, min_idle, wake):
         assert matches(claiming.read(), claimed((1, 1)))
 
 
+@pytest.mark.parametrize("deleted", [1, 40])
+@pytest.mark.parametrize("live_first", [True, False])
+def test_xnack_wakes_a_claim_whatever_deleted_entries_it_releases(server, deleted, live_first):
+    ids = list(range(1, deleted + 2))
+    play(server, [*((f"XADD s {i} f v", ...) for i in ids), ("XGROUP CREATE s g 0", "OK"),
+                  ("XREADGROUP GROUP g c STREAMS s >", ...), ("XTRIM s MAXLEN 1", deleted)])
+    with server.client() as claiming:
+        claiming.send(encode(*"XREADGROUP GROUP g d BLOCK 0 CLAIM 9999999 STREAMS s >".split()))
+        wait_until("it waits", lambda: info(server, "clients")["blocked_clients"] == "1")
+        server.command("XNACK", "s", "g", "FAIL", "IDS", len(ids), *(ids[::-1] if live_first else ids))
+        assert matches(claiming.read(), claimed((ids[-1], 1)))
+
+
 def events_of(server, classes, lines):
     ok(server.command("CONFIG", "SET", "notify-keyspace-events", classes))
     with server.client() as listener:
@@ -233,6 +267,15 @@ def test_subkey_events_name_the_fields(server):
     lines = "HINCRBY h a 1", "HEXPIRE h 99 FIELDS 2 a none", "HSETEX h EX 99 FIELDS 1 c 1", "HDEL h none bb"
     assert [event.split()[1] for event in events_of(server, "hS", lines)] == [
         "hincrby|1:a", "hexpire|1:a", "hset|1:c", "hexpire|1:c", "hdel|2:bb"]
+
+
+@pytest.mark.parametrize("fields", ["a 1", "a 1 stays 1"])
+def test_the_class_h_reports_expired_fields(server, fields):
+    play(server, [("CONFIG SET notify-keyspace-events KSh", "OK"), (f"HSET h {fields}", ...)])
+    with server.client() as listener:
+        listener.command("PSUBSCRIBE", "*")
+        server.command("HPEXPIRE", "h", 20, "FIELDS", 1, "a")
+        assert [listener.read()[3] for _ in range(4)] == [b"hexpire", b"hexpire|1:a", b"hexpired", b"hexpired|1:a"]
 
 
 def random_command(chance):

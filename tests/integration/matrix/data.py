@@ -10,6 +10,10 @@ HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Valkey does not know these two typ
 STREAM_OF_REDIS_8 = 27
 
 
+def comparable_stream(reply):
+    return redis_diff.without_lag(redis_diff.without_times(reply))
+
+
 class DataReader:
     """Restores each dumped value on a scratch Valkey, whose digest does not depend on encodings or on order."""
 
@@ -27,7 +31,7 @@ class DataReader:
             for key, payload, expiry in zip(keys, replies[::2], replies[1::2]):
                 if ok(payload)[0] == STREAM_OF_REDIS_8:
                     reads = [("SELECT", db), ("XINFO", "STREAM", key, "FULL", "COUNT", 10), ("SELECT", 0)]
-                    data[db, key] = (("+stream", redis_diff.without_times(client.pipeline(reads)[1]), None), expiry)
+                    data[db, key] = (("+stream", comparable_stream(client.pipeline(reads)[1]), None), expiry)
                 else:
                     data[db, key] = (self._digest(payload, key.endswith(DISTANCES)), expiry)
         return data
@@ -44,6 +48,6 @@ class DataReader:
             return kind, redis_diff.rounded_scores(call("ZRANGE", "value", 0, -1, "WITHSCORES")[1::2])
         digest = call("DEBUG", "DIGEST-VALUE", "value")
         if kind == "+stream":  # The digest leaves out the groups.
-            stream = redis_diff.without_times(call("XINFO", "STREAM", "value", "FULL", "COUNT", 10))
+            stream = comparable_stream(call("XINFO", "STREAM", "value", "FULL", "COUNT", 10))
             return kind, stream, digest
         return kind, digest
