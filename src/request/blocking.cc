@@ -360,20 +360,17 @@ namespace {
 
 // The polling interval. Followers usually answer within a few intervals.
 constexpr auto kPollInterval = std::chrono::milliseconds(2);
-// How often to ask the followers for their synced index. With raft.fsync everysec, they may take up
+// How often to ask the other nodes for their progress. With raft.fsync everysec, they may take up
 // to a second to sync.
 constexpr int64_t kAskAgainNs = 20'000'000;
 
 }  // namespace
 
 ReplicaWaits::Progress::Progress(raft::Node& node)
-    : node_(node),
-      leads_(node.is_leader()),
-      written_(node.replicas().Acknowledged()),
-      synced_(node.replicas().Synced()) {}
+    : node_(node), written_(node.replicas().Acknowledged()), synced_(node.replicas().Synced()) {}
 
 bool ReplicaWaits::Progress::IsOver(const AwaitedNodes& awaited) const {
-  if (!awaited.synced) return !leads_ || written_.With(awaited.index) >= awaited.replicas;
+  if (!awaited.synced) return written_.With(awaited.index) >= awaited.replicas;
   // Without an on-disk log, do not wait: the WAITAOF handler will reply with an error.
   if (awaited.own && !node_.replicas().log_on_disk()) return true;
   if (awaited.own && node_.replicas().OwnSyncedIndex(awaited.index) < awaited.index) return false;
@@ -386,7 +383,7 @@ ReplicaWaits::ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatche
 ReplicaWaits::~ReplicaWaits() { Stop(); }
 
 void ReplicaWaits::Add(Batch* batch, const AwaitedNodes& awaited, int64_t deadline_ns) {
-  if (awaited.synced && awaited.replicas > 0) node_->replicas().AskSynced(awaited.index);
+  Ask(awaited);
   {
     MutexLock lock(mu_);
     const bool started = thread_.joinable() || stopping_ ||
@@ -441,19 +438,28 @@ std::vector<ReplicaWaits::Waiting> ReplicaWaits::TakeEnded() {
   return over;
 }
 
-// Asks the other nodes for their synced index, once for all waiting clients.
-void ReplicaWaits::AskSynced(int64_t now_ns) {
+void ReplicaWaits::Ask(const AwaitedNodes& awaited) const {
+  if (awaited.replicas == 0) return;
+  if (awaited.synced) return node_->replicas().AskSynced(awaited.index);
+  if (!node_->is_leader()) node_->replicas().AskWritten(awaited.index);
+}
+
+// Asks the other nodes for their progress, once for all clients in WAIT and once for all in
+// WAITAOF.
+void ReplicaWaits::AskAgain(int64_t now_ns) {
   if (now_ns - asked_ns_ < kAskAgainNs) return;
   asked_ns_ = now_ns;
-  std::optional<raft::LogIndex> wanted;
+  AwaitedNodes written;
+  AwaitedNodes synced = {.synced = true};
   {
     MutexLock lock(mu_);
     for (const auto& [batch, awaited, deadline_ns] : waiting_) {
-      if (awaited.synced && awaited.replicas > 0)
-        wanted = std::max(wanted.value_or(0), awaited.index);
+      AwaitedNodes& latest = awaited.synced ? synced : written;
+      if (awaited.replicas > 0 && awaited.index >= latest.index) latest = awaited;
     }
   }
-  if (wanted) node_->replicas().AskSynced(*wanted);
+  Ask(written);
+  Ask(synced);
 }
 
 void ReplicaWaits::Thread() {
@@ -465,7 +471,7 @@ void ReplicaWaits::Thread() {
       if (stopping_) return;
     }
     Resume(TakeEnded());
-    AskSynced(clock_->MonotonicNs());
+    AskAgain(clock_->MonotonicNs());
   }
 }
 

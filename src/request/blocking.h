@@ -187,8 +187,7 @@ class ReplicaWaits {
   ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatcher);
   ~ReplicaWaits();  // Calls Stop().
 
-  // Returns true if enough nodes have the log up to awaited.index. For WAIT, always returns true on
-  // a follower, because only the leader knows how much the other nodes have written.
+  // Returns true if enough nodes have the log up to awaited.index.
   bool IsOver(const AwaitedNodes& awaited) const { return Progress(*node_).IsOver(awaited); }
   // Takes ownership of `batch`, and resumes it when IsOver holds, the deadline passes or its client
   // leaves. `deadline_ns` is monotonic time, or 0 for no timeout.
@@ -210,20 +209,20 @@ class ReplicaWaits {
 
    private:
     raft::Node& node_;
-    const bool leads_;
     const raft::Replicas written_;
     const raft::Replicas synced_;
   };
 
   void Thread();
   std::vector<Waiting> TakeEnded() KIWI_EXCLUDES(mu_);
-  void AskSynced(int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void Ask(const AwaitedNodes& awaited) const;
+  void AskAgain(int64_t now_ns) KIWI_EXCLUDES(mu_);
   void Resume(const std::vector<Waiting>& over);
 
   raft::Node* const node_;
   Clock* const clock_;
   Dispatcher* const dispatcher_;
-  // When the polling thread last asked the other nodes for their synced index.
+  // When the polling thread last asked the other nodes for their progress.
   int64_t asked_ns_ = 0;
 
   Mutex mu_;

@@ -154,13 +154,18 @@ void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
 void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {
   raft::LogIndex wanted = 0;
   if (!Get(&payload, &wanted)) return;
-  const raft::LogIndex synced = parts_.node->replicas().OwnSyncedIndex(wanted);
-  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, Encode(synced));
+  raft::ReplicaProgress& own = parts_.node->replicas();
+  std::string reply = Encode(own.OwnSyncedIndex(wanted));
+  Put(&reply, own.OwnWrittenIndex());
+  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, std::move(reply));
 }
 
 void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
-  raft::LogIndex index = 0;
-  if (Get(&payload, &index)) parts_.node->replicas().OnSyncedReply(from, index);
+  raft::LogProgress progress;
+  if (!Get(&payload, &progress.synced)) return;
+  // Version 0.9 sends only the first index.
+  if (!Get(&payload, &progress.written)) progress.written = progress.synced;
+  parts_.node->replicas().OnSyncedReply(from, progress);
 }
 
 void PeerRouter::OnServiceUp(raft::NodeId peer) {
@@ -169,6 +174,7 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.clients.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
   parts_.settings->OnPeerUp(peer);
+  AskSynced(peer, 0);  // The answer makes WAIT count the peer as connected.
   // If the peer has been removed, tell it so. It may have been down at the time, and missed the
   // leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))

@@ -127,6 +127,11 @@ class SyncedMark {
     MutexLock lock(mu_);
     return synced_;
   }
+  // Returns the index up to which the log is written, durably or not.
+  LogIndex written() const {
+    MutexLock lock(mu_);
+    return last_;
+  }
 
   // Stops counting the entries from `first` on as written or durable. Call before a write that may
   // replace them.
@@ -198,6 +203,7 @@ class LogWriter {
   bool TakeUrgentSync() { return sync_urgent_.exchange(false); }
   // Returns the index up to which the log is durable.
   LogIndex synced() const { return mark_.index(); }
+  LogIndex written() const { return mark_.written(); }
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }

@@ -31,7 +31,7 @@ class Peers {
   virtual void MembersChanged(const Membership& membership) = 0;
   // Sends the leader's reading of the replicated clock (entry_clock.h) to all members.
   virtual void BroadcastTime(int64_t /*leader_us*/) {}
-  // Asks a member how much of its log is durable. The answer goes to
+  // Asks a member how much of its log is written and durable. The answer goes to
   // ReplicaProgress::OnSyncedReply.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
   // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.

@@ -6,24 +6,38 @@ namespace kiwi::raft {
 
 size_t Replicas::With(LogIndex index) const {
   if (index == 0) return connected_;
-  return static_cast<size_t>(
-      std::ranges::count_if(positions_, [index](LogIndex position) { return position >= index; }));
+  const auto count =
+      std::ranges::count_if(positions_, [index](LogIndex position) { return position >= index; });
+  return std::max(static_cast<size_t>(count), with_committed_);
 }
 
 Replicas ReplicaProgress::Acknowledged() const {
   Replicas replicas;
-  driver_->Inspect([&replicas](const Core& core, const Membership& membership) {
-    if (core.role() != Role::kLeader) {
-      replicas.connected_ = membership.voters.size() / 2;
-      replicas.positions_.assign(replicas.connected_, kNoLimit);
-    }
+  bool leads = false;
+  size_t voters = 0;
+  driver_->Inspect([&](const Core& core, const Membership& membership) {
+    leads = core.role() == Role::kLeader;
+    voters = membership.voters.size();
     for (const Core::PeerProgress& peer : core.GetProgress()) {
       if (peer.id == core.id()) continue;
       replicas.connected_ += peer.recently_active;
       replicas.positions_.push_back(peer.match);
     }
   });
+  if (leads) return replicas;
+  replicas = Reported(&LogProgress::written);
+  replicas.with_committed_ = voters / 2;
   return replicas;
+}
+
+void ReplicaProgress::AskWritten(LogIndex wanted) {
+  if (peers_ == nullptr) return;
+  // Asking for index 0 makes no member sync its log.
+  for (const NodeId id : Lacking(&LogProgress::written, wanted)) peers_->AskSynced(id, 0);
+}
+
+LogIndex ReplicaProgress::OwnWrittenIndex() const {
+  return std::min(writer_->written(), reads_->commit_index());
 }
 
 std::vector<NodeId> ReplicaProgress::OtherMembers() const {
@@ -36,26 +50,35 @@ std::vector<NodeId> ReplicaProgress::OtherMembers() const {
   return others;
 }
 
-Replicas ReplicaProgress::Synced() const {
+Replicas ReplicaProgress::Reported(LogIndex LogProgress::* position) const {
   const std::vector<NodeId> others = OtherMembers();
   Replicas replicas;
   MutexLock lock(mu_);
   for (const NodeId id : others) {
-    if (const auto found = synced_.find(id); found != synced_.end())
-      replicas.positions_.push_back(found->second);
+    if (const auto found = reported_.find(id); found != reported_.end())
+      replicas.positions_.push_back(found->second.*position);
   }
   replicas.connected_ = replicas.positions_.size();
   return replicas;
 }
 
-void ReplicaProgress::AskSynced(LogIndex wanted) {
-  if (peers_ == nullptr) return;
+std::vector<NodeId> ReplicaProgress::Lacking(LogIndex LogProgress::* position,
+                                             LogIndex wanted) const {
+  std::vector<NodeId> lacking;
   const std::vector<NodeId> others = OtherMembers();
   MutexLock lock(mu_);
   for (const NodeId id : others) {
-    const auto found = synced_.find(id);
-    if (found == synced_.end() || found->second < wanted) peers_->AskSynced(id, wanted);
+    const auto found = reported_.find(id);
+    if (found == reported_.end() || found->second.*position < wanted) lacking.push_back(id);
   }
+  return lacking;
+}
+
+Replicas ReplicaProgress::Synced() const { return Reported(&LogProgress::synced); }
+
+void ReplicaProgress::AskSynced(LogIndex wanted) {
+  if (peers_ == nullptr) return;
+  for (const NodeId id : Lacking(&LogProgress::synced, wanted)) peers_->AskSynced(id, wanted);
 }
 
 LogIndex ReplicaProgress::OwnSyncedIndex(LogIndex wanted) {
@@ -73,7 +96,7 @@ bool ReplicaProgress::MajoritySynced(LogIndex index) {
   std::map<NodeId, LogIndex> synced;
   {
     MutexLock lock(mu_);
-    synced = synced_;
+    for (const auto& [id, progress] : reported_) synced[id] = progress.synced;
   }
   synced[options_.core.id] = OwnSyncedIndex(index);
   const auto is_majority = [&](const std::vector<NodeId>& voters) {
@@ -86,15 +109,15 @@ bool ReplicaProgress::MajoritySynced(LogIndex index) {
   return false;
 }
 
-void ReplicaProgress::OnSyncedReply(NodeId from, LogIndex index) {
+void ReplicaProgress::OnSyncedReply(NodeId from, LogProgress progress) {
   MutexLock lock(mu_);
-  synced_[from] = index;
+  reported_[from] = progress;
 }
 
-// Forgets what the peer has synced, because it may reconnect with a different or truncated log.
+// Forgets what the peer has reported, because it may reconnect with a different or truncated log.
 void ReplicaProgress::OnLinkDown(NodeId peer) {
   MutexLock lock(mu_);
-  synced_.erase(peer);
+  reported_.erase(peer);
 }
 
 }  // namespace kiwi::raft

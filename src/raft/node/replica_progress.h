@@ -25,7 +25,14 @@ class Replicas {
  private:
   friend class ReplicaProgress;
   size_t connected_ = 0;
+  size_t with_committed_ = 0;  // Every committed entry is on this many other members at least.
   std::vector<LogIndex> positions_;
+};
+
+// How much of the committed log a member has.
+struct LogProgress {
+  LogIndex synced = 0;
+  LogIndex written = 0;
 };
 
 // Thread-safe.
@@ -38,10 +45,15 @@ class ReplicaProgress {
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Returns the log positions that the other members have acknowledged. Only the leader knows
-  // these. On any other node, the result shows half of the voters as up to date, because at least
-  // that many replicas have every committed entry.
-  Replicas Acknowledged() const;
+  // Returns the log positions that the other members have written. The leader knows these from
+  // Raft, and any other node from the answers to AskWritten. The result is valid only for committed
+  // entries.
+  Replicas Acknowledged() const KIWI_EXCLUDES(mu_);
+  // Asks the other members how far they have written their logs. Skips members that are already
+  // known to have written up to `wanted`. The leader need not call this.
+  void AskWritten(LogIndex wanted) KIWI_EXCLUDES(mu_);
+  // Returns the index of the last committed entry that this node has written to its log.
+  LogIndex OwnWrittenIndex() const;
   // Returns the log positions that the other members have reported as synced, on their current
   // connections.
   Replicas Synced() const KIWI_EXCLUDES(mu_);
@@ -57,11 +69,16 @@ class ReplicaProgress {
   bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 
-  void OnSyncedReply(NodeId from, LogIndex index) KIWI_EXCLUDES(mu_);
+  void OnSyncedReply(NodeId from, LogProgress progress) KIWI_EXCLUDES(mu_);
   void OnLinkDown(NodeId peer) KIWI_EXCLUDES(mu_);
 
  private:
   std::vector<NodeId> OtherMembers() const;
+  // Returns one position from the last answer of each connected member.
+  Replicas Reported(LogIndex LogProgress::* position) const KIWI_EXCLUDES(mu_);
+  // Returns the other members that have not reported `position` to be at least `wanted`.
+  std::vector<NodeId> Lacking(LogIndex LogProgress::* position, LogIndex wanted) const
+      KIWI_EXCLUDES(mu_);
 
   const NodeOptions& options_;
   const RaftDriver* const driver_;
@@ -70,7 +87,7 @@ class ReplicaProgress {
   Peers* peers_ = nullptr;
 
   mutable Mutex mu_;
-  std::map<NodeId, LogIndex> synced_ KIWI_GUARDED_BY(mu_);
+  std::map<NodeId, LogProgress> reported_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::raft
