@@ -1,7 +1,10 @@
 // The INFO command. It only selects the sections; each feature supplies its own fields
 // (base/metrics/report.h).
 
+#include <string>
+
 #include "base/metrics/report.h"
+#include "clients/connection/client_registry.h"
 #include "commands/core/args.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -30,7 +33,14 @@ metrics::Sections SelectSections(Args names) {
 
 void Info(Context& ctx) {
   const metrics::Sections sections = SelectSections(ctx.args.subspan(1));
-  ctx.reply.Verbatim(ctx.server->statistics->Collect(sections, UsesTls(ctx.session)).InfoText());
+  const std::string text =
+      ctx.server->statistics->Collect(sections, UsesTls(ctx.session)).InfoText();
+  // Look at the text, because the role may have changed again since it was collected.
+  if (ctx.session != nullptr && (sections & metrics::kInfoReplication) != 0) {
+    const bool primary = text.find("\nrole:master") != std::string::npos;
+    ctx.server->clients->NoteToldRole(ctx.session->id(), primary);
+  }
+  ctx.reply.Verbatim(text);
 }
 
 constexpr CommandSpec kInfoCommands[] = {

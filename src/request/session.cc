@@ -353,7 +353,8 @@ void Session::RunOnLoop() {
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   tracer_.AfterPass(answered);
-  if (state_.closing() && !outcome.deferred.pending()) {
+  const bool misinformed = answered && record_->Has(connection::ClientRecord::kRoleOutdated);
+  if ((state_.closing() && !outcome.deferred.pending()) || misinformed) {
     connection_->CloseAfterFlush();
     return;
   }
@@ -671,6 +672,12 @@ void Session::Tick(int64_t now_ms) {
   if (idle && path_.gate.EndsConnection(record_->endpoint.created_ms, now_ms)) {
     connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});
     return;
+  }
+  // An active client is disconnected after its next reply instead, so that no request is cut off.
+  constexpr int64_t kQuietMs = 500;
+  if (idle && record_->Has(connection::ClientRecord::kRoleOutdated) &&
+      now_ms - last_active_ms_ > kQuietMs && UnsentBytes() == 0) {
+    return CloseSoon("the role of this node has changed");
   }
   const int64_t timeout_ms = services_.settings->timeout_ms();
   if (timeout_ms > 0 && !in_flight_ && !state_.listens() && now_ms - last_active_ms_ > timeout_ms) {

@@ -16,6 +16,15 @@ net::LoopOptions Named(net::LoopOptions options, std::string name) {
   return options;
 }
 
+membership::Presentation PresentationOf(const ServerOptions& options) {
+  using membership::Presentation;
+  if (options.cluster_enabled) return Presentation::kCluster;
+  const bool has_sentinel = options.sentinel.port != 0 || options.sentinel.tls_port != 0;
+  const std::string& real_roles = options.member.real_roles;
+  return real_roles == "yes" || (real_roles == "auto" && has_sentinel) ? Presentation::kRealRoles
+                                                                       : Presentation::kOneServer;
+}
+
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                  request::Engine& engine,
                                                  membership::Services* services,
@@ -122,7 +131,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
            .self = options.engine.self,
            .peers = options.peers,
            .client_address = options.client_address,
-           .cluster_enabled = options.cluster_enabled,
+           .presentation = PresentationOf(options),
            .sentinel_name = options.sentinel.master_name,
            .request_restart = hooks.request_restart,
            .check_conditions = [this](health::ConditionList& out) { conditions.Check(out); }}),

@@ -125,7 +125,7 @@ def leaders_cut_off(cluster):
         leader = cluster.leader()
         with injected([leader], "partition"):
             others = [s for s in cluster.servers if s is not leader]
-            wait_until("another leader", lambda: any(ok(s.command("ROLE"))[0] == b"master" for s in others), 60, 0.2)
+            wait_until("another leader", lambda: any(s.leads() for s in others), 60, 0.2)
     yield
 
 

@@ -88,12 +88,7 @@ class Cluster:
 
     def agreed_leader(self):
         """Returns the running leader that all running members name right now, or None."""
-        ports = set()
-        for node in self.alive():
-            role = node.ask("ROLE")
-            if not isinstance(role, list):
-                return None
-            ports.add(node.port if role[0] == b"master" else role[2])
+        ports = {named_leader_port(node) for node in self.alive()}
         return next((node for node in self.alive() if ports == {node.port}), None)
 
     def claimed_leader(self):
@@ -141,6 +136,19 @@ class Cluster:
             return wait_until(what, condition, seconds, 0.03)
         except TimeoutError as error:
             raise TimeoutError(f"{error}; {self.describe()}") from None
+
+
+def named_leader_port(node):
+    """Returns the port of the leader that a node names, or None. A node that refuses clients names its last one."""
+    role = node.ask("ROLE")
+    if not isinstance(role, list):
+        return None
+    if role[0] == b"slave":
+        return role[2]
+    status = node.status()
+    if status.get("role") == "leader":
+        return node.port
+    return int(status.get("leader_address", "").rpartition(":")[2] or 0) or None
 
 
 def create(servers):

@@ -8,7 +8,7 @@ import subprocess
 from testing import certificates, paths
 from testing.keys import KEY_FILE
 from testing.ports import CTL_PORTS, is_free
-from testing.resp import Client
+from testing.resp import Client, as_dict
 from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
 
@@ -174,5 +174,4 @@ class LocalCluster:
         return (self.folder / f"node{node + 1}.log").read_text()
 
     def leader(self):
-        roles = [self.say(i, "ROLE")[0] for i in range(3)]
-        return roles.index(b"master")
+        return [as_dict(self.say(i, "RAFT.STATUS"))["role"] for i in range(3)].index("leader")

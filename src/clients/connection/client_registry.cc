@@ -184,6 +184,15 @@ std::shared_ptr<ClientRecord> ClientRegistry::Find(uint64_t id) const {
   return it == stripe.entries.end() ? nullptr : it->second.record;
 }
 
+void ClientRegistry::NoteToldRole(uint64_t id, bool primary) {
+  const std::shared_ptr<ClientRecord> record = Find(id);
+  if (record == nullptr) return;
+  const bool corrected = primary && record->Has(ClientRecord::kToldReplica);
+  record->SetFlag(ClientRecord::kToldReplica, !primary);
+  if (corrected) record->SetFlag(ClientRecord::kRoleOutdated, false);
+  if (!primary) any_told_replica_ = true;
+}
+
 void ClientRegistry::CloseUser(const std::string& user,
                                FunctionRef<bool(uint64_t, const ClientRecord&)> exempt,
                                int64_t now_ms) {

@@ -62,7 +62,11 @@ class ClientRecord {
     // current ACL users yet.
     kUnconfirmedAccess = 1u << 15,
     kFollowsRedirects = 1u << 16,
-    kReadOnly = 1u << 17,  // The client has sent READONLY.
+    kReadOnly = 1u << 17,     // The client has sent READONLY.
+    kToldReplica = 1u << 18,  // INFO, ROLE or HELLO has called this node a replica.
+    // The session closes the connection after the replies in progress, so that the client reads
+    // this node's role again.
+    kRoleOutdated = 1u << 19,
   };
 
   ClientRecord(uint64_t id, ClientEndpoint endpoint);
@@ -203,6 +207,14 @@ class ClientRegistry {
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;
 
+  // Records the role that a reply has named to the client. A client that was told "replica" and now
+  // learns better need not be disconnected. Ignores an unknown id.
+  void NoteToldRole(uint64_t id, bool primary);
+  // Returns true if a client has got the flag kToldReplica since the last reset.
+  bool any_told_replica() const { return any_told_replica_; }
+  // Call this before visiting the clients with kToldReplica, so that none is missed.
+  void ResetAnyToldReplica() { any_told_replica_ = false; }
+
   void AddStats(metrics::Report& out) KIWI_EXCLUDES(sums_mu_);
 
  private:
@@ -238,6 +250,7 @@ class ClientRegistry {
   const uint64_t first_id_;
   std::atomic<uint64_t> next_id_;
   std::atomic<size_t> count_{0};
+  std::atomic<bool> any_told_replica_{false};
   std::array<Stripe, kStripes> stripes_;
 
   Mutex sums_mu_;

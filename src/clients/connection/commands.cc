@@ -2,6 +2,7 @@
 #include <string>
 
 #include "base/numbers.h"
+#include "clients/connection/client_registry.h"
 #include "clients/connection/handshake.h"
 #include "commands/acl/audit_log.h"
 #include "commands/acl/users.h"
@@ -104,8 +105,9 @@ void Hello(Context& ctx) {
   if (!AcceptHello(ctx.args, ctx.session->resp_version(), connection, ctx.reply)) return;
   ctx.session->SetRespVersion(ctx.reply.resp3() ? 3 : 2);
   const ClusterState cluster = ctx.server->describe_cluster();
+  ctx.server->clients->NoteToldRole(ctx.session->id(), cluster.is_primary());
   WriteHello(ctx.session->id(), cluster.enabled ? "cluster" : "standalone",
-             cluster.leads() ? "master" : "replica",
+             cluster.is_primary() ? "master" : "replica",
              ctx.server->config->GetText("availability-zone"), ctx.reply);
 }
 

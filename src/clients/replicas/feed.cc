@@ -391,7 +391,7 @@ void AddReplicaStats(const commands::ClusterState& cluster,
   };
   const commands::ClusterNode* const self = cluster.self();
   for (const commands::ClusterNode& node : cluster.nodes) {
-    if (!cluster.leads() || node.node == cluster.own || node.failed) continue;
+    if (!cluster.is_primary() || node.node == cluster.own || node.failed) continue;
     const uint64_t lag =
         self != nullptr && self->offset > node.offset ? self->offset - node.offset : 0;
     add(node.host, std::to_string(node.port), !node.loading, offset - std::min(lag, offset),
@@ -415,8 +415,8 @@ void AddReplicationStats(const commands::ClusterState& cluster, const Replicatio
   const commands::ClusterNode* const self = cluster.self();
   const uint64_t log_offset = self != nullptr ? self->offset : 0;
   const uint64_t offset = feed.active() ? feed.stream.offset : log_offset;
-  rows.Field("role", cluster.leads() ? "master" : "slave");
-  if (!cluster.leads()) AddMasterLinkStats(cluster, log_offset, rows);
+  rows.Field("role", cluster.is_primary() ? "master" : "slave");
+  if (!cluster.is_primary()) AddMasterLinkStats(cluster, log_offset, rows);
   AddReplicaStats(cluster, replicas, offset, rows);
   rows.Constant("master_failover_state", "no-failover");
   rows.Field("master_replid", feed.active() ? feed.stream.id : cluster.replication_id);

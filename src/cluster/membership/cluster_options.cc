@@ -364,6 +364,11 @@ config::Rows MemberRows(MemberOptions& o) {
       Bool("raft.cluster-enabled", &o.cluster_enabled, "no", kRedis | kBasic,
            "yes: redirect clients to the leader (-MOVED), as Redis Cluster does. no: every node "
            "accepts every command, and there are 16 databases."),
+      Enum("network.real-roles", &o.real_roles, "auto", "auto|yes|no", 0,
+           "yes: only the leader calls itself a primary, for clients that are given the addresses "
+           "of all nodes, and a node closes its connections when it gains or loses the leadership. "
+           "no: every node that serves clients calls itself a primary, as a load balancer "
+           "requires. auto: yes with a Sentinel port or cluster-enabled."),
       Text("network.cluster-announce-ip", &o.announce.ip, "", kRedis | kBasic,
            "Host at which clients reach this node; empty: cluster-announce-hostname, or else "
            "raft.announce-host."),
@@ -415,6 +420,10 @@ std::vector<Conflict> FindConflicts(const MemberOptions& o) {
                          "a numeric IPv4 or IPv6 address; * or ::* for all addresses"});
   } else if (auto conflict = FindSecretConflict(o)) {
     conflicts.push_back(*std::move(conflict));
+  }
+  if (o.cluster_enabled && o.real_roles == "no") {
+    conflicts.push_back({"network.real-roles", "must not be no with cluster-enabled", "auto or yes",
+                         "cluster-enabled"});
   }
   const std::pair<std::string_view, std::string> hosts[] = {
       {"raft.announce-host", o.announce_host},

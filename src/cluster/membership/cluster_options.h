@@ -34,6 +34,7 @@ struct MemberOptions {
   std::string announce_host;
   int announce_port = 0;
   bool cluster_enabled = false;
+  std::string real_roles;
 
   // The cluster-announce-* options: the address that this node announces to clients.
   struct {

@@ -1,21 +1,39 @@
 #include "cluster/membership/cluster_watch.h"
 
+#include <optional>
 #include <utility>
 #include <vector>
 
 #include "base/log.h"
+#include "commands/core/command.h"
 #include "request/admission.h"
 
 namespace kiwi::membership {
+namespace {
+
+using connection::ClientRecord;
+
+// Returns false for Redis replicas and for administrative tools such as kiwi-ctl, which work with a
+// node in any role. A disconnection would cost them a resync, or abort a backup.
+bool DependsOnRole(const ClientRecord& client) {
+  const int command = client.last_command.load(std::memory_order_relaxed);
+  return !client.Has(ClientRecord::kReplica) &&
+         (command < 0 ||
+          commands::CommandTable::Get().ById(command).spec->group != commands::Group::kRaft);
+}
+
+}  // namespace
 
 ClusterWatch::ClusterWatch(Roster* roster, request::Dispatcher* dispatcher,
                            request::Admission* admission, pubsub::Pubsub* pubsub,
-                           sentinel::SentinelService* sentinel, replicas::ReplicationFeed* feed,
-                           IdentityService* identity, const LocalNode& own)
+                           connection::ClientRegistry* clients, sentinel::SentinelService* sentinel,
+                           replicas::ReplicationFeed* feed, IdentityService* identity,
+                           const LocalNode& own)
     : roster_(roster),
       dispatcher_(dispatcher),
       admission_(admission),
       pubsub_(pubsub),
+      clients_(clients),
       sentinel_(sentinel),
       feed_(feed),
       identity_(identity),
@@ -25,7 +43,9 @@ void ClusterWatch::Tick() {
   identity_->Maintain();
   UpdateGate();
   if (own_.cluster) own_.cluster->Maintain();
-  if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
+  const std::optional<LeaderChange> change = roster_->Maintain();
+  if (change) AnnounceLeader(*change);
+  DisconnectMisinformed(change && change->changes_own_role);
   if (MutexLock lock(replicas_mu_); min_replicas_ > 0) CountReplicas();
   if (admission_->lacks_shard_options()) {
     RefuseAsShard();
@@ -97,6 +117,25 @@ void ClusterWatch::AnnounceLeader(const LeaderChange& change) {
     pubsub_->channels().Deliver(commands::SubscriptionKind::kChannel, kChannel, message, tls);
   }
   connection::PushQueue::Wake();
+}
+
+void ClusterWatch::DisconnectMisinformed(bool leader_changed_here) {
+  // Cluster clients learn of a new role from redirects.
+  if (roster_->presentation() == Presentation::kCluster) return;
+  // A Sentinel may have named the role, so with real roles every client may be misinformed.
+  const bool all = leader_changed_here && roster_->presentation() == Presentation::kRealRoles;
+  const bool told_replica = clients_->any_told_replica() && roster_->Describe().is_primary();
+  if (!all && !told_replica) return;
+  clients_->ResetAnyToldReplica();
+  size_t count = 0;
+  clients_->ForEach([&](ClientRecord& client) {
+    if (!(all || client.Has(ClientRecord::kToldReplica)) || !DependsOnRole(client)) return;
+    client.SetFlag(ClientRecord::kRoleOutdated, true);
+    ++count;
+  });
+  if (count != 0)
+    KIWI_LOG(kInfo, "disconnecting clients, because the role of this node changed clients={}",
+             count);
 }
 
 void IsolationWatch::Tick() {

@@ -27,8 +27,9 @@ class Node;
 namespace kiwi::membership {
 
 // Decides whether this node accepts or refuses clients (request::ClientGate), announces new
-// leaders, and enforces min-replicas-to-write. If this node leads a shard that it cannot serve,
-// also transfers the leadership.
+// leaders, disconnects clients that believe in an outdated role, and enforces
+// min-replicas-to-write. If this node leads a shard that it cannot serve, also transfers the
+// leadership.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
 // SetMinReplicas.
@@ -36,8 +37,9 @@ class ClusterWatch {
  public:
   // The collaborators must outlive every call.
   ClusterWatch(Roster* roster, request::Dispatcher* dispatcher, request::Admission* admission,
-               pubsub::Pubsub* pubsub, sentinel::SentinelService* sentinel,
-               replicas::ReplicationFeed* feed, IdentityService* identity, const LocalNode& own);
+               pubsub::Pubsub* pubsub, connection::ClientRegistry* clients,
+               sentinel::SentinelService* sentinel, replicas::ReplicationFeed* feed,
+               IdentityService* identity, const LocalNode& own);
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
@@ -59,11 +61,16 @@ class ClusterWatch {
   // Publishes +switch-master to this node's clients only, because every node notifies its own
   // clients.
   void AnnounceLeader(const LeaderChange& change);
+  // Client libraries read the role once for each connection, so they learn of a new one only by
+  // reconnecting. `leader_changed_here` is true if this node has just gained or lost the
+  // leadership.
+  void DisconnectMisinformed(bool leader_changed_here);
 
   Roster* const roster_;
   request::Dispatcher* const dispatcher_;
   request::Admission* const admission_;
   pubsub::Pubsub* const pubsub_;
+  connection::ClientRegistry* const clients_;
   sentinel::SentinelService* const sentinel_;
   replicas::ReplicationFeed* const feed_;
   IdentityService* const identity_;

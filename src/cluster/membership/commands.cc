@@ -11,6 +11,7 @@
 #include "base/metrics/report.h"
 #include "base/numbers.h"
 #include "base/trace.h"
+#include "clients/connection/client_registry.h"
 #include "cluster/membership/services.h"
 #include "commands/core/args.h"
 #include "commands/core/operator_commands.h"
@@ -350,7 +351,9 @@ void Role(Context& ctx) {
   const ClusterNode* const leader = cluster.leader();
   const ClusterNode* const self = cluster.self();
   const auto offset = self != nullptr ? static_cast<int64_t>(self->offset) : 0;
-  if (!cluster.leads()) {
+  if (ctx.session != nullptr)
+    ctx.server->clients->NoteToldRole(ctx.session->id(), cluster.is_primary());
+  if (!cluster.is_primary()) {
     reply.Array(5);
     reply.Bulk("slave");
     reply.Bulk(leader != nullptr ? leader->host : "");
@@ -361,7 +364,7 @@ void Role(Context& ctx) {
   }
   std::vector<const ClusterNode*> replicas;
   for (const ClusterNode& node : cluster.nodes) {
-    if (!node.leader && !node.failed && node.reachable()) replicas.push_back(&node);
+    if (node.node != cluster.own && !node.failed && node.reachable()) replicas.push_back(&node);
   }
   reply.Array(3);
   reply.Bulk("master");
@@ -398,8 +401,11 @@ void Failover(Context& ctx) {
   }
   if (!parser.Check(ctx)) return;
   const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
-  if (!cluster.leads()) {
+  if (!cluster.is_primary()) {
     return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");
+  }
+  if (!cluster.leads()) {
+    return ctx.reply.Error("ERR FAILOVER must be sent to the leader, which RAFT.STATUS names.");
   }
   if (cluster.nodes.size() < 2) {
     return ctx.reply.Error("ERR FAILOVER requires connected replicas.");
@@ -416,7 +422,7 @@ void Failover(Context& ctx) {
 
 void ReplicaOf(Context& ctx) {
   if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
-    if (ctx.server->describe_cluster().leads()) return ctx.reply.Ok();
+    if (ctx.server->describe_cluster().is_primary()) return ctx.reply.Ok();
     return ctx.reply.Error(
         "ERR This node is not the leader, and cannot promote itself: RAFT.TRANSFER_LEADER changes "
         "the leader, and kiwi-ctl recover restores a cluster that has lost its quorum");
@@ -440,10 +446,10 @@ constexpr CommandSpec kReplicationCommands[] = {
           "Transfers leadership to another node. Replies once the transfer is complete."}),
     Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "5.0.0", "O(1)",
-          "Accepts only NO ONE on the leader, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE on a primary, because nodes replicate only within their cluster."}),
     Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "1.0.0", "O(1)",
-          "Accepts only NO ONE on the leader, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE on a primary, because nodes replicate only within their cluster."}),
 };
 
 }  // namespace

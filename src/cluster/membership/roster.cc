@@ -19,14 +19,14 @@ ClientAddress ClientAddressOf(const raft::Member& member) {
 }
 
 Roster::Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own,
-               bool cluster_enabled, std::string sentinel_name)
+               Presentation presentation, std::string sentinel_name)
     : local_(local),
       node_(&local.node()),
       health_(health),
       own_host_(std::move(own.host)),
       own_port_(own.port),
       own_tls_port_(own.tls_port),
-      cluster_enabled_(cluster_enabled),
+      presentation_(presentation),
       sentinel_name_(std::move(sentinel_name)) {}
 
 ClientAddress Roster::AddressOf(raft::NodeId id) const {
@@ -44,7 +44,9 @@ std::optional<LeaderChange> Roster::Maintain() {
   // has joined.
   if (leader == last || to.port == 0) return std::nullopt;
   last_leader_.store(leader, std::memory_order_relaxed);
-  LeaderChange change{.from = std::exchange(last_address_, to), .to = to};
+  LeaderChange change{.from = std::exchange(last_address_, to),
+                      .to = to,
+                      .changes_own_role = last == node_->id() || leader == node_->id()};
   if (change.from.port == 0) return std::nullopt;
   return change;
 }
@@ -52,7 +54,10 @@ std::optional<LeaderChange> Roster::Maintain() {
 commands::ClusterState Roster::Describe() const {
   const raft::NodeStatus status = node_->GetStatus();
   commands::ClusterState cluster;
-  cluster.enabled = cluster_enabled_;
+  cluster.enabled = presentation_ == Presentation::kCluster;
+  // The rule is that of PING, so an election that only delays requests does not change the role.
+  cluster.acts_as_primary = presentation_ == Presentation::kOneServer && local_.gate->open() &&
+                            local_.gate->PingError().empty();
   cluster.ok = status.leader != raft::kNoNode;
   cluster.own = status.id;
   cluster.term = status.term;
@@ -76,7 +81,9 @@ commands::ClusterState Roster::Describe() const {
     node.bus_port = member.raft_port;
     node.leader = member.id == leader;
     node.linked = self;
-    node.loading = health_->HealthOf(member.id).value_or(MemberHealth()).fails_reads;
+    const MemberHealth health = health_->HealthOf(member.id).value_or(MemberHealth());
+    node.loading = health.fails_reads;
+    node.offset = health.applied;
     if (self) {
       node.offset = status.last_index;
     } else if (node.leader) {

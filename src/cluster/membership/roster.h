@@ -27,16 +27,24 @@ ClientAddress ClientAddressOf(const raft::Member& member);
 struct LeaderChange {
   ClientAddress from;
   ClientAddress to;
+  bool changes_own_role = false;  // This node is the old or the new leader.
+};
+
+// How a node presents the cluster to its clients.
+enum class Presentation : uint8_t {
+  kOneServer,  // Every node that serves clients calls itself the primary.
+  kRealRoles,  // Only the leader calls itself the primary (network.real-roles).
+  kCluster,    // Real roles, and followers redirect clients (cluster-enabled).
 };
 
 class Roster {
  public:
   // `own` is the address at which clients reach this node. `sentinel_name` is the master name in
   // SENTINEL commands. `health` must outlive the roster.
-  Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own, bool cluster_enabled,
-         std::string sentinel_name);
+  Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own,
+         Presentation presentation, std::string sentinel_name);
 
-  bool cluster_enabled() const { return cluster_enabled_; }
+  Presentation presentation() const { return presentation_; }
   const std::string& sentinel_name() const { return sentinel_name_; }
   // Sets this node's client ports; see ClientAddress for their meaning. Thread-safe.
   void SetOwnPorts(int port, int tls_port) {
@@ -58,7 +66,7 @@ class Roster {
   const std::string own_host_;
   std::atomic<int> own_port_;
   std::atomic<int> own_tls_port_;
-  const bool cluster_enabled_;
+  const Presentation presentation_;
   const std::string sentinel_name_;
   // The last known leader. While there is no leader, clients see this one as failed, as in Redis.
   mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};

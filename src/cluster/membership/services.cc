@@ -101,11 +101,11 @@ void AddLinkStats(const raft::PeerLinkStats& link, const metrics::Rows& rows) {
 Services::Services(const Dependencies& in)
     : local(in.local),
       health(in.local, in.check_conditions),
-      roster(in.local, &health, in.client_address, in.cluster_enabled, in.sentinel_name),
+      roster(in.local, &health, in.client_address, in.presentation, in.sentinel_name),
       identity(in.local, in.self, in.peers, in.audit),
       admin(in.local, &health, &identity, in.request_restart),
       cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
-                    in.sentinel, in.feed, &identity, in.local),
+                    in.clients, in.sentinel, in.feed, &identity, in.local),
       isolation_watch(&in.local.node(), in.clients, &in.path->breaker, in.local.clock),
       divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
 

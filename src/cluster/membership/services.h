@@ -32,7 +32,7 @@ struct Services {
     raft::Member self;
     identity::Peers peers;
     ClientAddress client_address;
-    bool cluster_enabled;
+    Presentation presentation;
     std::string sentinel_name;
     std::function<void()> request_restart;  // Asks for a clean restart of the process.
     std::function<void(health::ConditionList&)> check_conditions;  // See HealthCheck.

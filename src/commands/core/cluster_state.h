@@ -23,7 +23,9 @@ struct ClusterNode {
   int64_t lag_s = 0;  // Seconds since heard_ms.
   // The member runs, but cannot serve reads: it is loading its data, or is cut off from the leader.
   bool loading = false;
-  uint64_t offset = 0;  // The member's position in the log. A follower knows only its own position.
+  // The member's position in the log. A follower knows that of other followers only from their last
+  // health summary.
+  uint64_t offset = 0;
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
   uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
 
@@ -33,7 +35,9 @@ struct ClusterNode {
 struct ClusterState {
   bool enabled = false;  // cluster-enabled
   bool ok = false;       // A leader is known.
-  uint64_t own = 0;      // This node's raft.node-id.
+  // This node calls itself a primary even if it does not lead (docs/decisions/096).
+  bool acts_as_primary = false;
+  uint64_t own = 0;  // This node's raft.node-id.
   uint64_t term = 0;
   std::string replication_id;  // The cluster's id in 40 hexadecimal digits.
   std::string sentinel_name;   // This node's sentinel-master-name.
@@ -63,6 +67,8 @@ struct ClusterState {
     return seen;
   }
   bool leads() const { return ok && leader() != nullptr && leader()->node == own; }
+  // Returns true if INFO, ROLE and HELLO call this node a primary.
+  bool is_primary() const { return acts_as_primary || leads(); }
 };
 
 }  // namespace kiwi::commands

@@ -1,4 +1,4 @@
-"""Cluster clients see redirections, replica reads and the slot map; plain clients see WAIT, INFO and ROLE."""
+"""Cluster clients see redirections, replica reads and the slot map; plain clients see WAIT."""
 import re
 import subprocess
 import threading
@@ -164,25 +164,11 @@ def test_a_moved_address_is_announced(cluster):
 
 def test_followers_serve_everything_without_cluster_mode(start_cluster):
     cluster = start_cluster(STEADY)
-    leader, follower = cluster.leader(), cluster.followers()[0]
-    with follower.client() as client:
+    with cluster.followers()[0].client() as client:
         assert client.command("CLUSTER", "SLOTS") == "ERR This instance has cluster support disabled", \
             "CLUSTER in plain mode"
         assert client.pipeline([("SELECT", 1), ("MSET", "a", 1, "b", 2), ("GET", "b")]) == ["OK", "OK", b"2"], \
             "a follower takes everything"
-        replication = info(client, "replication")
-        assert (replication["role"], int(replication["master_port"]), replication["master_link_status"]) == \
-            ("slave", leader.port, "up"), "INFO replication of a follower"
-        assert client.command("WAIT", 2, 0) == 1, "a follower's WAIT says what is sure"
-    with leader.client() as client:
-        client.command("SET", "a", 1)
-        assert client.command("WAIT", 2, 5000) == 2, "WAIT for all"
-        replication = info(client, "replication")
-        assert (replication["role"], replication["connected_slaves"]) == ("master", "2"), "INFO replication"
-        assert "state=online" in replication["slave0"], replication
-    for server in cluster.servers:
-        with server.client() as client:  # no name occurs twice
-            assert info(client)["role"] == ("master" if server is leader else "slave"), "role in INFO everything"
 
 
 def test_wait_costs_no_thread(start_cluster):

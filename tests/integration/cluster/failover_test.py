@@ -236,7 +236,7 @@ def test_a_node_without_its_cluster_disconnects_clients(start_cluster):
             listener.read()
     for request in (("GET", "a"), ("SET", "a", 1), ("BRPOP", "jobs", 0)):
         assert error_of(plain.command(*request)).startswith("LOADING")
-    assert info(plain, "replication")["master_link_status"] == "down"
+    wait_until("INFO shows the outage", lambda: info(plain, "replication").get("master_link_status") == "down")
 
 
 @pytest.mark.slow
@@ -252,7 +252,7 @@ def test_a_woken_client_without_a_leader_can_end_its_wait(start_cluster, end):
         push = in_multi(("CLIENT", "PAUSE", 60_000, "WRITE"), ("LPUSH", "jobs", "job"))
         assert admin.pipeline(push)[-1] == ["OK", 1]
         ok(admin.command("FAULT.INJECT", "partition"))
-        wait_until("the node knows no leader", lambda: info(admin, "replication")["master_link_status"] == "down")
+        wait_until("the node knows no leader", lambda: admin.command("PING") != "PONG")
         for side in (admin, leader):
             assert side.command("CLIENT", "UNPAUSE").startswith("INCOMPLETE")
         if end == "leaves":

@@ -104,13 +104,11 @@ def test_the_fields_describe_the_file_and_not_the_checkpoint(node):
     assert fields() == (1000, 0, True) and not unfinished.exists()
 
 
-def test_a_follower_saves_all_acknowledged_writes_and_cannot_promote_itself(cluster):
+def test_a_follower_saves_all_acknowledged_writes(cluster):
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
     ok(leader.command("SET", "a", "acknowledged"))
     background_save(follower)
     assert b"acknowledged" in rdb_file(follower).read_bytes()
-    assert "RAFT.TRANSFER_LEADER" in error_of(follower.command("REPLICAOF", "NO", "ONE"))
-    ok(leader.command("REPLICAOF", "NO", "ONE"))
 
 
 def test_a_file_of_redis_or_of_lost_data_is_neither_loaded_nor_lost(start_node, tmp_path):

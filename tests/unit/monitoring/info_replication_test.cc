@@ -57,6 +57,14 @@ TEST_F(InfoReplicationTest, LeaderListsFollowers) {
   EXPECT_THAT(InfoOf(2), HasSubstr("master_repl_offset:100\r\n"));
 }
 
+TEST_F(InfoReplicationTest, FollowerThatActsAsPrimaryListsTheOtherNodes) {
+  cluster_.acts_as_primary = true;
+  EXPECT_THAT(InfoOf(1),
+              StartsWith("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
+                         "slave0:ip=10.0.0.2,port=6380,state=online,offset=90,lag=1\r\n"
+                         "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0\r\n"));
+}
+
 TEST_F(InfoReplicationTest, OffsetsFollowStreamIfThereIsOne) {
   feed_ = {.stream = {"id", 5000}, .backlog_begin = 4000, .backlog_size = 999};
   replicas_ = {{.address = "10.0.0.9:50000", .synchronized = true, .acknowledged = 4990}};
