@@ -15,6 +15,9 @@ def pytest_terminal_summary(terminalreporter, config):
     scores = sorted(score for report in reports for name, score in report.user_properties if name == "tcl_score")
     if not config.option.tcl_mode or not scores:
         return
+    if drafts := [draft for report in reports for name, draft in report.user_properties if name == "tcl_draft"]:
+        terminalreporter.section("unexpected failures: fix them, or add them to expectations.toml with a reason")
+        terminalreporter.line("\n".join(filter(None, drafts)))
     _, passes, possible = zip(*scores)
     terminalreporter.section(f"Valkey {config.option.tcl_suite}'s suite, mode {config.option.tcl_mode}")
     for unit, passed, of in [*scores, ("total", sum(passes), sum(possible))]:

@@ -11,9 +11,10 @@ import tempfile
 
 import pytest
 
-from tcl_verdict import ATTEMPTS_MAX, REFERENCE_SUITE, count_passes, judge, load_expectations
+from tcl_verdict import ATTEMPTS_MAX, REFERENCE_SUITE, count_passes, draft_entry, judge, load_expectations
 from testing import certificates, paths
 from testing.cluster import STEADY, Cluster
+from testing.load_balancer import LoadBalancer
 from testing.ports import free_port
 from testing.server import FATAL_REPORT, PROCESS_SECONDS, Reference, Server
 
@@ -64,12 +65,35 @@ def cases(suite, mode, units, slow=False):
                          marks=pytest.mark.slow if slow or known[unit].slow else ()) for unit in units or known]
 
 
+def count_blocked_on_all_nodes(tree, nodes):
+    """Makes the suite add up `blocked_clients`. It waits for that field, but INFO describes only one node."""
+    with open(tree / "tests" / "support" / "util.tcl", "a") as helpers:
+        helpers.write(f"""
+            rename status status_of_one_node
+            proc status {{r property}} {{
+                if {{$property ne "blocked_clients"}} {{ return [status_of_one_node $r $property] }}
+                set sum 0
+                foreach port {{{' '.join(str(node.port) for node in nodes)}}} {{
+                    set node [valkey 127.0.0.1 $port 0 $::tls]
+                    incr sum [status_of_one_node $node $property]
+                    $node close
+                }}
+                return $sum
+            }}
+        """)
+
+
 @contextlib.contextmanager
 def fresh_server(mode, tree, options):
     """Yields the server that the suite talks to. Raises ServerFailure at the end if any node has crashed."""
     if mode in ("leader", "follower"):
         with Cluster(options | STEADY) as cluster:
             yield cluster.leader() if mode == "leader" else cluster.followers()[0]
+    elif mode == "balanced":
+        with Cluster(options | STEADY, metrics=True) as cluster, \
+                LoadBalancer([*cluster.followers(), cluster.leader()], "roundrobin") as balancer:
+            count_blocked_on_all_nodes(tree, cluster.servers)
+            yield balancer
     elif mode == "valkey":
         with Reference({"enable-protected-configs": "yes"}, binary=tree / "src" / "valkey-server",
                        tls=Server.tls_by_default) as server:
@@ -172,4 +196,5 @@ def test_unit(suite, mode, unit, expected, tmp_path, record_property):
     problems = judge(run, expected)
     record_property("tcl_score", (unit, count_passes(outputs[-1]), expected.tests))
     if problems:
+        record_property("tcl_draft", draft_entry(unit, mode, outputs[-1], expected))
         pytest.fail("\n".join(problems), pytrace=False)

@@ -1,5 +1,6 @@
 """Holds the output of Valkey's Tcl suite against expectations.toml. Nothing here starts a process."""
 import dataclasses
+import json
 import pathlib
 import re
 import tomllib
@@ -7,7 +8,7 @@ import warnings
 
 REFERENCE_SUITE = "8.1"
 SUITES = (REFERENCE_SUITE, "9.1")
-KIWI_MODES = ("standalone", "cluster-enabled", "leader", "follower")
+KIWI_MODES = ("standalone", "cluster-enabled", "leader", "follower", "balanced")
 MODES = (*KIWI_MODES, "valkey")
 OWN_SERVER_MODES = ("standalone", "valkey")
 ATTEMPTS_MAX = 3
@@ -48,8 +49,12 @@ def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expect
             suites = {entry["suite"]} & with_unit if "suite" in entry else with_unit
             if kind not in LISTS or not suites or set(modes) - set(MODES) or not entry.get("reason"):
                 raise ValueError(f"{path}: unknown list, suite, unit or mode, or no reason in [[{kind}]] {entry}")
-            if suite in suites and mode in modes:
+            # Behind the load balancer, a test may reach a follower with any of its connections, or with none.
+            by_chance = mode == "balanced" and "standalone" not in modes and not {mode, "follower"}.isdisjoint(modes)
+            if suite in suites and (mode in modes or by_chance):
                 getattr(units[entry["unit"]], kind).update(entry["tests"])
+                if by_chance and kind == "fails":
+                    units[entry["unit"]].timing.update(entry["tests"])
     return {name: unit for name, unit in units.items() if mode in OWN_SERVER_MODES or not unit.own_servers}
 
 
@@ -61,6 +66,13 @@ def read_results(output):
 
 def count_passes(output):
     return sum(status == "ok" for status, _ in read_results(output)[0])
+
+
+def draft_entry(unit, mode, output, expected):
+    """Returns an entry for expectations.toml that lists the unexpected failures of a run, or "" if there are none."""
+    failed = {name: None for status, name in read_results(output)[0] if status == "err" and name not in expected.fails}
+    tests = "".join(f"    {json.dumps(name)},\n" for name in failed)
+    return tests and f'[[fails]]\nunit = "{unit}"\nmodes = ["{mode}"]\nreason = ""\ntests = [\n{tests}]\n'
 
 
 def compare(output, expected):

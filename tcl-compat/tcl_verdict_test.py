@@ -1,7 +1,7 @@
 """Tests the verdict on the output of the Tcl suite."""
 import pytest
 
-from tcl_verdict import SUITES, Expectation, count_passes, judge, load_expectations
+from tcl_verdict import SUITES, Expectation, count_passes, draft_entry, judge, load_expectations
 from testing import paths
 
 pytestmark = pytest.mark.filterwarnings("ignore:retrying tests")
@@ -32,6 +32,14 @@ def test_expected_results_pass():
 
 def test_names_count_instead_of_totals():
     assert verdict(Expectation(2, fails={"b"}), output(a=ERR, b=OK)) == ["unexpected failure: a", "unexpected pass: b"]
+
+
+def test_a_draft_entry_loads_and_lets_its_test_fail_by_chance(tmp_path):
+    run, file = output(a=OK, b=ERR, c=ERR), tmp_path / "expectations.toml"
+    draft = draft_entry("unit/x", "balanced", run, Expectation(3, fails={"c"})).replace('""', '"Known."')
+    file.write_text('[units."8.1"]\n"unit/x" = { tests = 3 }\n' + draft)
+    assert load_expectations("8.1", "balanced", file) == {"unit/x": Expectation(3, fails={"b"}, timing={"b"})}
+    assert load_expectations("8.1", "follower", file) == {"unit/x": Expectation(3)}
 
 
 def test_unlisted_skip_fails():

@@ -9,12 +9,14 @@ import shutil
 import subprocess
 import threading
 import time
+import urllib.request
 from dataclasses import dataclass
 
 import pytest
 
 from testing import certificates, full_cache, leader_changes, npm, paths
 from testing.cluster import STEADY, Cluster
+from testing.load_balancer import LoadBalancer, create_app_user
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import info, ok
@@ -53,6 +55,8 @@ PROGRAMS = {
     "node-redis-5-sentinel": Program("writers.js", "redis-5", "sentinel"),
     "node-redis-4": Program("writers.js", "redis-4", "plain"),
     "node-redis-4-cluster": Program("writers.js", "redis-4", "cluster", waits_for_node=True),
+    "glide": Program("writers.js", "glide", "plain"),
+    "glide-all-addresses": Program("writers.js", "glide", "addresses", waits_for_node=True),
     "redis-py-sentinel": Program("redis_py.py", "redis", "sentinel", quick=True),
     "redis-py-sentinel-tls": Program("redis_py.py", "redis", "sentinel", quick=True, tls=True),
     "bullmq": Program("bullmq.js", "ioredis", "sentinel", quick=True),
@@ -65,6 +69,8 @@ PROGRAMS = {
     "messages": Program("messages.js", "ioredis", "sentinel", quick=True),
     "messages-node-redis": Program("messages.js", "redis", "plain"),
 }
+# Behind a load balancer, each pair of a program and a library connects to one address.
+BALANCED = sorted({(program.script, program.library) for program in PROGRAMS.values()})
 
 
 @pytest.fixture(scope="session")
@@ -135,7 +141,9 @@ def check_program(request, program, nodes, rounds):
     """Runs the program while the leader is killed and stopped by turns, and checks the program's verdict."""
     modules = request.getfixturevalue("node_modules") if program.script.endswith(".js") else ""
     cluster_mode = program.mode == "cluster"
-    cluster = Cluster({"cluster-enabled": "yes" if cluster_mode else "no"}, nodes, tls=program.tls).start()
+    options = {"cluster-enabled": "yes" if cluster_mode else "no",
+               "network.real-roles": "auto" if program.mode == "plain" else "yes"}
+    cluster = Cluster(options, nodes, tls=program.tls).start()
     # A plain client is given a follower, which forwards its writes.
     servers = [cluster.leader(), *cluster.followers()] if cluster_mode else [*cluster.followers(), cluster.leader()]
     with Script(program, modules, [server.port for server in servers]) as script:
@@ -156,6 +164,28 @@ def check_program(request, program, nodes, rounds):
                                   for name, program in PROGRAMS.items() if program.quick])
 def test_a_program_survives_a_failover(request, name):
     check_program(request, PROGRAMS[name], nodes=3, rounds=1)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("script, library", BALANCED)
+def test_a_program_survives_behind_a_load_balancer(start_cluster, node_modules, pytestconfig, script, library):
+    """Each node in turn becomes the leader and is killed or stopped, so every connection sees both events."""
+    cluster = start_cluster(metrics=True)
+    login = create_app_user(cluster.leader())
+    with LoadBalancer(cluster.servers) as balancer, \
+            Script(Program(script, library, "plain"), node_modules, [balancer.port], **login) as program:
+        program.work()
+        assert any(b" user=app " in node.command("CLIENT", "LIST") for node in cluster.servers)
+        for n in range(pytestconfig.option.rounds):
+            for node in cluster.servers:
+                if cluster.leader() is not node:
+                    leader_changes.depose(cluster.leader(), [node], "transfer")
+                    program.work()
+                node.stop() if n % 2 else node.kill()
+                program.work()
+                node.start()
+                balancer.wait_all_up()
+        program.finish()
 
 
 @pytest.mark.slow
@@ -323,3 +353,22 @@ def test_an_example_of_once_counts_once_although_its_library_sends_twice(request
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_program_survives_kills_and_restarts(request, name, nodes):
     check_program(request, PROGRAMS[name], nodes, request.config.option.rounds)
+
+
+@pytest.mark.soak
+def test_redis_exporter_reads_every_node(cluster):
+    port = free_port()
+
+    def scrape(node):
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/scrape?target=127.0.0.1:{node.port}") as page:
+                return page.read().decode()
+        except OSError:
+            return ""
+    with subprocess.Popen(["prometheus-redis-exporter", "-web.listen-address", f"127.0.0.1:{port}"]) as exporter:
+        try:
+            for node in cluster.servers:
+                page = wait_until("the exporter answers", lambda: scrape(node))
+                assert "\nredis_up 1\n" in page and "\nredis_connected_slaves 2\n" in page and 'role="master"' in page
+        finally:
+            exporter.kill()

@@ -1,5 +1,6 @@
 // Opens a client of each library in each mode, with the options that a careful user sets and no more.
-//   plain     one address, that of a follower
+//   plain     one address, that of a follower or of a load balancer
+//   addresses the addresses of all nodes, without Redis Cluster; the servers need network.real-roles yes
 //   cluster   Redis Cluster; the servers need cluster-enabled yes
 //   defaults  Redis Cluster, with no option at all
 //   sentinel  every node is a sentinel, and the master's name is the default
@@ -10,11 +11,13 @@ const name = 'mymaster';
 // With TLS, the environment names the files. Only ioredis is set up for it.
 const read = (variable) => require('node:fs').readFileSync(process.env[variable]);
 const tls = process.env.TLS_CA && { ca: read('TLS_CA'), cert: read('TLS_CERT'), key: read('TLS_KEY') };
+// The environment may name an ACL user, for the mode plain.
+const login = process.env.APP_USER && { username: process.env.APP_USER, password: process.env.APP_PASSWORD };
 const retryMs = (attempt) => Math.min(20 * attempt, 200);
 
 const ioredis = {
   plain: ({ default: Redis }, ports, settings) =>
-    new Redis({ host, port: ports[0], tls, retryStrategy: retryMs, commandTimeout: 3000, ...settings }),
+    new Redis({ host, port: ports[0], tls, ...login, retryStrategy: retryMs, commandTimeout: 3000, ...settings }),
 
   cluster: ({ Cluster }, ports, settings) => new Cluster(ports.map((port) => ({ host, port })), {
     clusterRetryStrategy: retryMs,
@@ -39,7 +42,7 @@ const socket = { reconnectStrategy: retryMs, connectTimeout: 1000 };
 
 const nodeRedis = {
   plain: ({ createClient }, ports, settings) =>
-    createClient({ url: `redis://${host}:${ports[0]}`, socket, ...settings }),
+    createClient({ url: `redis://${host}:${ports[0]}`, socket, ...login, ...settings }),
 
   cluster: ({ createCluster }, ports, settings) => createCluster({
     rootNodes: ports.map((port) => ({ url: `redis://${host}:${port}` })),
@@ -56,10 +59,13 @@ const nodeRedis = {
   }),
 };
 
-async function connectGlide(ports) {
-  const { GlideClusterClient, Logger } = require('@valkey/valkey-glide');
+async function connectGlide(mode, ports) {
+  const { GlideClient, GlideClusterClient, Logger } = require('@valkey/valkey-glide');
   Logger.init('off'); // it would write to stdout
-  const client = await GlideClusterClient.createClient({ addresses: ports.map((port) => ({ host, port })) });
+  const client = await (mode === 'defaults' ? GlideClusterClient : GlideClient).createClient({
+    addresses: ports.slice(0, mode === 'plain' ? 1 : undefined).map((port) => ({ host, port })),
+    credentials: login,
+  });
   return {
     hset: (key, field, value) => client.hset(key, { [field]: value }),
     hexists: (key, field) => client.hexists(key, field),
@@ -70,7 +76,7 @@ async function connectGlide(ports) {
 // library: ioredis, ioredis-5, redis, redis-5, redis-4 or glide. onError gets errors that no command returns, except with
 // the defaults, where only those of commands count.
 async function connect(library, mode, ports, onError, settings = {}) {
-  if (library === 'glide') return connectGlide(ports);
+  if (library === 'glide') return connectGlide(mode, ports);
   const isIoredis = library.startsWith('ioredis');
   const client = (isIoredis ? ioredis : nodeRedis)[mode](require(library), ports, settings);
   const note = mode === 'defaults' ? () => {} : onError;

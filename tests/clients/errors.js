@@ -17,6 +17,8 @@ const RETRYABLE = [
   /Socket closed/i, /Command queue state error/i, /client is offline/i, /Connection timeout/i,
   /^All the root nodes are unavailable$/, /^None of the sentinels are available$/,
   /^Disconnects client$/, /^The client is closed$/,
+  // from valkey-glide
+  /^Received connection error /, /^timed out$/,
   // from BullMQ, when a job was finished by a command whose answer was lost
   /^Missing lock for job /, /^Job .* is not in the active state/, /^could not renew lock for job /,
   /^Failed to add repeatable job for next iteration/,

@@ -1,7 +1,8 @@
 """Runs Sidekiq, Celery and RQ while the leader changes.
 
 Each library has a producer and a worker, which find their servers in the environment variables MODE (plain or sentinel)
-and PORTS. They append lines to files in their working directory: the numbers of jobs to `accepted` and `done`, and the
+and PORTS, and an ACL user, if any, in APP_USER and APP_PASSWORD.
+They append lines to files in their working directory: the numbers of jobs to `accepted` and `done`, and the
 producer's exceptions to `errors`. So the verdict does not depend on the server under test.
 """
 import collections
@@ -16,6 +17,7 @@ import pytest
 
 from testing.cluster import Cluster
 from testing.leader_changes import OPTIONS, WAYS, bring_back, depose
+from testing.load_balancer import LoadBalancer, create_app_user
 from testing.ports import free_port
 from testing.resp import as_dict
 from testing.server import Reference, start_redis_sentinel
@@ -38,9 +40,9 @@ LATE_SECONDS = 10  # A job counts as lost if it has not run this long after the 
 class JobQueue:
     """The producer and the worker of one library. A worker that exits is counted and started again."""
 
-    def __init__(self, name, folder, mode, ports):
+    def __init__(self, name, folder, mode, ports, variables):
         self.name, self.folder = name, folder
-        self.environment = os.environ | {"MODE": mode, "PORTS": ",".join(map(str, ports))}
+        self.environment = os.environ | variables | {"MODE": mode, "PORTS": ",".join(map(str, ports))}
         self.exits = 0
         self.producer, self.worker = map(self.spawn, LIBRARIES[name])
 
@@ -86,10 +88,11 @@ class JobQueue:
                 "exits": self.exits, "errors": len(self.lines("errors"))}
 
 
-def run_queues(folder, mode, ports, failovers):
+def run_queues(folder, mode, ports, failovers, **variables):
     """Runs all libraries, and returns their counts. They must work after each step of the iterator `failovers`."""
     with contextlib.ExitStack() as stack:
-        queues = [stack.enter_context(contextlib.closing(JobQueue(name, folder, mode, ports))) for name in LIBRARIES]
+        queues = [stack.enter_context(contextlib.closing(JobQueue(name, folder, mode, ports, variables)))
+                  for name in LIBRARIES]
         for _ in itertools.chain([None], failovers, [None]):
             for queue in queues:
                 queue.await_progress()
@@ -114,6 +117,27 @@ def test_the_workers_of_a_surviving_node_notice_no_change_of_the_leader(start_cl
 
     for name, counts in run_queues(tmp_path, "plain", [survivor.port], failovers()).items():
         assert counts == {"accepted": counts["accepted"], "lost": 0, "repeated": 0, "exits": 0, "errors": 0}, name
+
+
+@pytest.mark.parametrize("how", ["transfer", "kill"])
+def test_the_workers_continue_behind_a_load_balancer(start_cluster, tmp_path, pytestconfig, how):
+    """A handover must not show. After crashes, no job may run twice, but one may be lost with its connection."""
+    cluster = start_cluster(OPTIONS, metrics=True)
+
+    def failovers():
+        for node in cluster.servers * pytestconfig.option.rounds:
+            if cluster.leader() is not node:
+                depose(cluster.leader(), [node], "transfer")
+            depose(node, [other for other in cluster.servers if other is not node], how)
+            yield
+            bring_back(node, how)
+            balancer.wait_all_up()
+
+    with LoadBalancer(cluster.servers) as balancer:
+        results = run_queues(tmp_path, "plain", [balancer.port], failovers(), **create_app_user(cluster.leader()))
+    for name, counts in results.items():
+        zeros = ("lost", "repeated", "exits", "errors") if how == "transfer" else ("repeated",)
+        assert not any(counts[count] for count in zeros), (name, counts)
 
 
 class KiwiSentinels:

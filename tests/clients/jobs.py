@@ -11,6 +11,8 @@ from redis.sentinel import Sentinel
 
 ADDRESSES = [("127.0.0.1", int(port)) for port in os.environ["PORTS"].split(",")]
 SENTINEL = os.environ["MODE"] == "sentinel"
+LOGIN = "{APP_USER}:{APP_PASSWORD}@".format_map(os.environ) if "APP_USER" in os.environ else ""
+URLS = [f"{'sentinel' if SENTINEL else 'redis'}://{LOGIN}{host}:{port}" for host, port in ADDRESSES]
 QUEUED_MAX = 10
 PAUSE_SECONDS = 0.05
 
@@ -25,7 +27,7 @@ def run_job(number):
 
 
 def connect():
-    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis(*ADDRESSES[0])
+    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis.from_url(URLS[0])
 
 
 class CeleryQueue:
@@ -33,8 +35,7 @@ class CeleryQueue:
 
     def __init__(self):
         from celery import Celery
-        scheme = "sentinel" if SENTINEL else "redis"
-        self.app = Celery(broker=";".join(f"{scheme}://{host}:{port}" for host, port in ADDRESSES))
+        self.app = Celery(broker=";".join(URLS))
         if SENTINEL:
             self.app.conf.broker_transport_options = {"master_name": "mymaster"}
         self.enqueue = self.app.task(name="run_job")(run_job).delay

@@ -10,7 +10,8 @@ options =
   if ENV.fetch("MODE") == "sentinel"
     { url: "redis://mymaster", sentinels: addresses, role: :master }
   else
-    { url: "redis://127.0.0.1:#{addresses.first[:port]}" }
+    login = "#{ENV["APP_USER"]}:#{ENV["APP_PASSWORD"]}@" if ENV["APP_USER"]
+    { url: "redis://#{login}127.0.0.1:#{addresses.first[:port]}" }
   end
 Redis.silence_deprecations = true
 Sidekiq.configure_server { |config| config.redis = options }

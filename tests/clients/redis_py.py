@@ -29,6 +29,9 @@ class Writer:
             self.master = self.replica = RedisCluster("127.0.0.1", ports[0])
         elif mode == "cluster":
             self.master = self.replica = RedisCluster("127.0.0.1", ports[0], **options)
+        elif mode == "plain":
+            options |= {"username": os.environ.get("APP_USER"), "password": os.environ.get("APP_PASSWORD")}
+            self.master, self.replica = (redis.Redis("127.0.0.1", ports[0], **options) for _ in range(2))
         else:
             sentinel = Sentinel([("127.0.0.1", port) for port in ports], sentinel_kwargs=options)
             self.master = sentinel.master_for("mymaster", **options)

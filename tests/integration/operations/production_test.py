@@ -13,12 +13,12 @@ import subprocess
 
 from testing import paths
 from testing.documents import pattern
+from testing.load_balancer import GUIDE, HAPROXY
 from testing.ports import free_port
 from testing.runbook import OPERATIONS, Page
 from testing.server import Server, Supervisor
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "production.md"
 ARCHIVER_UNIT = paths.ROOT / "utils" / "deploy" / "debian" / "kiwi.kiwi-archive.service"
 # These commands are repeated until they show what the page says.
 LOOKS = ("curl", "promtool", "kiwi-ctl status", "kiwi-ctl check", "kiwi-ctl log", "redis-cli")
@@ -48,7 +48,7 @@ class Site:
         self.profiles = collections.defaultdict(str)  # earlier commands that set variables, by machine
         self.servers = {machine: Service() for machine in (1, 2, 3)}
         for machine in (1, 2, 3, 4):
-            for folder in ("etc/kiwi", "etc/prometheus", "var/lib"):
+            for folder in ("etc/haproxy", "etc/kiwi", "etc/prometheus", "var/lib"):
                 (root / str(machine) / folder).mkdir(parents=True)
 
     def translate(self, machine, text):
@@ -77,6 +77,9 @@ class Site:
         if unit == "prometheus":
             self.spawn(machine, unit, "exec prometheus --config.file /etc/prometheus/prometheus.yml "
                                       "--storage.tsdb.path /var/lib/prometheus --web.listen-address 127.0.0.1:9090")
+        elif unit == "haproxy":
+            self.spawn(machine, unit, "sed -Ei '/^ *(user|group|maxconn) /d' /etc/haproxy/haproxy.cfg; "
+                                      f"exec {HAPROXY} -db -n 100 -f /etc/haproxy/haproxy.cfg")
         elif unit == "kiwi-archive":
             fields = dict(re.findall(r"^(\w+)=-?(.*)", ARCHIVER_UNIT.read_text(), re.M))
             self.spawn(machine, unit,
@@ -140,6 +143,7 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         site.servers[2].kill()
         site.follow_operations("Quorum loss")
         site.follow(4, f"{REDIS_CLI} get greeting", "hello")
+        site.follow(4, REDIS_CLI.replace("10.0.0.3", "10.0.0.4") + " -r 3 get greeting | xargs", "hello hello hello")
 
         wait_until("the archiver follows the new generation", lambda: any(tmp_path.glob("4/var/lib/*/generation-1")))
         site.follow(4, "kiwi-ctl check /var/lib/kiwi-archive", "no damage found")

@@ -1,0 +1,73 @@
+"""Runs HAProxy before a cluster, with the configuration and the ACL user of docs/guides/production.md."""
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import tempfile
+
+from testing import paths
+from testing.ports import free_port
+from testing.resp import ok
+from testing.server import Supervisor
+from testing.wait import wait_until
+
+GUIDE = paths.ROOT / "docs" / "guides" / "production.md"
+HAPROXY = shutil.which("haproxy") or "/usr/sbin/haproxy"
+
+
+def create_app_user(server):
+    """Creates the guide's user for applications, and returns the environment variables that name it."""
+    rules = re.search(r'acl setuser app on ">[^"]*" (.*)', GUIDE.read_text())[1]
+    ok(server.command("ACL", "SETUSER", "app", "on", ">secret", *shlex.split(rules)))
+    return {"APP_USER": "app", "APP_PASSWORD": "secret"}
+
+
+class LoadBalancer:
+    """HAProxy on `port`, which a `with` block starts and stops. The servers need metrics ports without TLS.
+
+    With the algorithm "roundrobin", connections go to the servers in the given order.
+    """
+
+    def __init__(self, servers, algorithm=None):
+        self.servers, self.port, self._status_port = servers, free_port(), free_port()
+        text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
+        text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
+        text = re.sub(r"bind \S+", f"bind 127.0.0.1:{self.port}", text)
+        text = text.replace("global\n", f"global\n  nbthread 1\n  stats socket ipv4@127.0.0.1:{self._status_port}\n")
+        text = re.sub(r"maxconn \d+", "maxconn 400", text)  # This fits the usual limit of 1024 descriptors.
+        if algorithm:
+            text = re.sub(r"balance \w+", f"balance {algorithm}", text)
+        self._text = text + "".join(f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}\n"
+                                    for each in servers)
+        self._process = None
+
+    def __enter__(self):
+        folder = Supervisor.current.folder
+        with tempfile.NamedTemporaryFile("w", suffix=".cfg", dir=folder, delete=False) as file:
+            file.write(self._text)
+        with open(folder / "haproxy.log", "ab") as log:
+            self._process = subprocess.Popen([HAPROXY, "-db", "-f", file.name], stdout=log, stderr=log)
+        try:
+            self.wait_all_up()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *unused):
+        self._process.kill()
+        self._process.wait()
+
+    def wait_all_up(self):
+        """Waits until every server has passed its latest health check, and gets connections."""
+        def all_up():
+            assert self._process.poll() is None, "HAProxy has exited"
+            try:
+                with socket.create_connection(("127.0.0.1", self._status_port)) as status:
+                    status.sendall(b"show stat\n")
+                    up = re.findall(r"^kiwi,node.*,UP,.*L7OK", status.makefile().read(), re.M)
+                    return len(up) == len(self.servers)
+            except ConnectionError:
+                return False
+        wait_until("HAProxy uses all nodes", all_up, pause=0.1)
