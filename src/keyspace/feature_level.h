@@ -10,8 +10,8 @@ namespace kiwi::keyspace {
 // Costs that version 0.9 overlooked are charged (docs/decisions/091-checked-bounds.md).
 inline constexpr uint64_t kCheckedBoundsLevel = 2;
 // A consumer group has read no more entries than were added, and its lag is at most the length of
-// the stream (docs/decisions/096-one-primary.md).
-inline constexpr uint64_t kBoundedLagLevel = 2;
+// the stream. XREAD's "+" skips deleted entries (docs/decisions/096-one-primary.md).
+inline constexpr uint64_t kStreamFixesLevel = 2;
 inline constexpr uint64_t kNewestFeatureLevel = kCheckedBoundsLevel;
 
 }  // namespace kiwi::keyspace

@@ -526,7 +526,9 @@ class Generator:
             lambda: [b"XREVRANGE", k()] + self.interval()[::-1] + count(),
             lambda: [b"XDEL", k()] + self.some(i),
             lambda: [b"XTRIM", k()] + self.trim_options() if self.chance(0.3) else [b"XLEN", k()],
-            lambda: [b"XREAD"] + count() + self.one([b"STREAMS", k(), i()], [b"STREAMS", k(), k(), i(), b"$"]),
+            # With "+", Valkey finds nothing if the newest entry was deleted.
+            lambda: [b"XREAD"] + count() + [b"$" if arg == b"+" else arg for arg in self.one(
+                [b"STREAMS", k(), i()], [b"STREAMS", k(), k(), i(), b"$"])],
             lambda: [b"XREADGROUP", b"GROUP", group(), consumer()] + count() + self.one([], [], [b"NOACK"]) +
             [b"STREAMS", k(), self.one(b">", b">", b">", b"0", i())],
             lambda: [b"XREADGROUP", b"GROUP", group(), consumer()] + count() + [b"STREAMS", k(), k(), b">", b">"],

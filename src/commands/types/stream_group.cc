@@ -85,7 +85,7 @@ bool FindGroup(Context& ctx, const StreamGroup** group) {
 // is null if it does not exist yet.
 int64_t EntriesRead(const Context& ctx, const GroupOptions& options, const Stream* stream) {
   const uint64_t added = stream != nullptr ? stream->entries_added : 0;
-  const bool limited = ctx.db.access().feature_level >= keyspace::kBoundedLagLevel &&
+  const bool limited = ctx.db.access().feature_level >= keyspace::kStreamFixesLevel &&
                        std::cmp_greater(options.entries_read, added);
   return limited ? static_cast<int64_t>(added) : options.entries_read;
 }
@@ -619,7 +619,7 @@ void ReplyProgress(Context& ctx, const Stream& stream, const StreamGroup& group)
   const bool known = group.entries_read != StreamGroup::kUnknown;
   reply_known("entries-read", known ? std::optional(group.entries_read) : std::nullopt);
   // A script may store the lag, so all members must compute it in the same way.
-  const bool bounded = ctx.db.access().feature_level >= keyspace::kBoundedLagLevel;
+  const bool bounded = ctx.db.access().feature_level >= keyspace::kStreamFixesLevel;
   reply_known("lag", bounded ? stream.Lag(group) : stream.CountedLag(group));
 }
 

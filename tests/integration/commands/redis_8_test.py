@@ -20,6 +20,7 @@ STREAM = [*((f"XADD s {i} f v", f"{i}-0") for i in range(1, 6)), ("XGROUP CREATE
           ("XREADGROUP GROUP g c COUNT 3 STREAMS s >", ...)]
 
 LAG = "EVAL \"local group = redis.call('XINFO', 'GROUPS', 's')[1] return {group[10], group[12]}\" 1 s"
+LAST = "EVAL \"local read = redis.call('XREAD', 'STREAMS', 's', '+') return read and read[1][2][1][1]\" 1 s"
 
 
 def claimed(*entries):
@@ -66,6 +67,9 @@ DIALOGUES = {
         (LAG, [5, 0]), ("XADD s 6 f v", "6-0"), (LAG, [5, 1]), ("XGROUP DESTROY s g", 1),
         ("XGROUP CREATE s g $ ENTRIESREAD 99", "OK"), (LAG, [6, 0]), ("DEL s", 1),
         ("XGROUP CREATE s g $ MKSTREAM ENTRIESREAD 99", "OK"), (LAG, [0, 0])],
+    "last_entry": [
+        *STREAM, ("XDEL s 5", 1), (LAST, "4-0"), ("XSETID s 9", "OK"), (LAST, "4-0"),
+        ("XREAD BLOCK 0 STREAMS s +", [["s", [["4-0", ["f", "v"]]]]]), ("XTRIM s MAXLEN 0", 4), (LAST, None)],
     "producers": [
         (f"XADD s {FUTURE_MS} f v", ...), ("XCFGSET s IDMP-MAXSIZE 2", "OK"),
         *((f"XADD s {option} * {fields}", f"{FUTURE_MS}-{seq}") for option, fields, seq in (
@@ -153,11 +157,13 @@ def test_lag_stays_within_the_stream_if_the_counters_are_wrong(node):
                 ("XGROUP SETID s g 4 ENTRIESREAD 4", "OK"), (LAG, [4, None])])
 
 
-def test_feature_level_1_keeps_the_lag_of_version_0_9_in_writes(start_node):
+def test_feature_level_1_keeps_the_stream_replies_of_version_0_9_in_writes(start_node):
     node = start_node({"raft.feature-level-max": 1})
     stored = LAG.replace("local", "redis.call('SET', 's:copy', 1) local")
     play(node, [*STREAM, ("XTRIM s MAXLEN 1", 4), (stored, [3, 2]), (LAG, [3, 1]),
-                ("XGROUP SETID s g $ ENTRIESREAD 99", "OK"), (stored, [99, -94]), (LAG, [99, 0])])
+                ("XGROUP SETID s g $ ENTRIESREAD 99", "OK"), (stored, [99, -94]), (LAG, [99, 0]),
+                ("XSETID s 9", "OK"), (LAST.replace("local", "redis.call('SET', 's:copy', 2) local"), None),
+                (LAST, "5-0")])
 
 
 def test_the_scans_of_claim_are_bounded(node):

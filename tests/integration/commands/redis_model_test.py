@@ -56,7 +56,7 @@ def stream_command(generator):
     claim = [b"COUNT", b"2", b"CLAIM", b"900000000"]
     return one([b"XNACK", key, group, one(b"SILENT", b"FAIL", b"FATAL"), *listed, *one([], [b"FORCE"])],
                [b"XDELEX", key, *references, *listed], [b"XACKDEL", key, group, *references, *listed],
-               [b"XTRIM", key, b"MAXLEN", b"%d" % length, *references],
+               [b"XTRIM", key, b"MAXLEN", b"%d" % length, *references], [b"XREAD", b"STREAMS", key, b"+"],
                [b"XREADGROUP", b"GROUP", group, consumer, *claim, b"STREAMS", key, b">"])
 
 
