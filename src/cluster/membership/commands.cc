@@ -3,6 +3,7 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
 #include <optional>
 #include <string>
 #include <vector>
@@ -383,6 +384,20 @@ struct FailoverTarget {
   int64_t port = 0;
 };
 
+// Returns the voter that a follower proposes as the next leader, or 0 if none is ready. Only the
+// leader can compare the logs, so this goes by health. It prefers another node, because the client
+// may be about to stop this one.
+uint64_t ChooseSuccessor(const ClusterState& cluster, const ClusterReport& report) {
+  uint64_t id = 0;
+  for (const MemberReport& member : report.members) {
+    const auto node = std::ranges::find(cluster.nodes, member.id, &ClusterNode::node);
+    const bool fit = node != cluster.nodes.end() && !node->failed && member.connected &&
+                     member.role == "voter" && member.health && member.health->ready;
+    if (fit && (id == 0 || id == cluster.own)) id = member.id;
+  }
+  return id;
+}
+
 void Failover(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "abort")) {
     return ctx.reply.Error("ERR No failover in progress.");
@@ -404,20 +419,22 @@ void Failover(Context& ctx) {
   if (!cluster.is_primary()) {
     return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");
   }
-  if (!cluster.leads()) {
-    return ctx.reply.Error("ERR FAILOVER must be sent to the leader, which RAFT.STATUS names.");
-  }
   if (cluster.nodes.size() < 2) {
     return ctx.reply.Error("ERR FAILOVER requires connected replicas.");
   }
   uint64_t id = 0;
   for (const ClusterNode& node : cluster.nodes) {
-    if (!node.leader && node.host == target.host && node.port == target.port) id = node.node;
+    // A follower lists the leader as a replica, and the other nodes list this follower.
+    if (node.leader && node.node == cluster.own) continue;
+    if (!target.host.empty() && node.host == target.host && node.port == target.port)
+      id = node.node;
   }
   if (id == 0 && !target.host.empty()) {
     return ctx.reply.Error("ERR FAILOVER target HOST and PORT is not a replica.");
   }
-  ReplyChange(ctx, ctx.server->membership->admin.TransferLeader(id));
+  membership::MembershipAdmin& admin = ctx.server->membership->admin;
+  if (id == 0 && !cluster.leads()) id = ChooseSuccessor(cluster, admin.Report(/*tls=*/false));
+  ReplyChange(ctx, admin.FailOver(id));
 }
 
 void ReplicaOf(Context& ctx) {

@@ -101,6 +101,12 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
 
 Status MembershipAdmin::TransferLeader(uint64_t id) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
+  if (!local_.node().is_leader()) return cluster->manager().NotLeader();
+  return cluster->manager().HandOver(id);
+}
+
+Status MembershipAdmin::FailOver(uint64_t id) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   return cluster->manager().HandOver(id);
 }
 

@@ -76,6 +76,9 @@ class MembershipAdmin {
   // Transfers the leadership to node `id`, or to the voter with the longest log if `id` is 0. Waits
   // until another node has become the leader.
   Status TransferLeader(uint64_t id);
+  // Like TransferLeader, but also works on a follower, which passes the request to the leader. A
+  // follower cannot choose the voter, so there an `id` of 0 gives kUnavailable.
+  Status FailOver(uint64_t id);
   // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node
   // announces its client address itself.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);

@@ -315,13 +315,19 @@ Status MembershipManager::RecordOwnAddress() {
 }
 
 Status MembershipManager::HandOver(raft::NodeId to) {
-  if (!node_->is_leader()) return NotLeader();
-  if (to == options_.self.id) return {};
+  const raft::NodeId from = node_->leader();
+  if (from == raft::kNoNode) return NotLeader();
+  if (to == from) return {};
+  // A follower must check this itself, because the leader does not answer its request.
+  if (to != raft::kNoNode && !raft::IsVoter(node_->membership(), to))
+    return Invalid("the target of a transfer must be a voter");
   const Status begun = node_->handover().Transfer(to);
   if (!begun.ok()) return begun.code() == StatusCode::kNotLeader ? NotLeader() : begun;
-  if (Await(kTransferMs,
-            [this] { return !node_->is_leader() && node_->leader() != raft::kNoNode; }))
-    return {};
+  const auto replaced = [&] {
+    const raft::NodeId leader = node_->leader();
+    return leader != from && leader != raft::kNoNode;
+  };
+  if (Await(kTransferMs, replaced)) return {};
   return {StatusCode::kUnknownOutcome, "no other node took over the leadership in time"};
 }
 

@@ -18,11 +18,13 @@ ClientAddress ClientAddressOf(const raft::Member& member) {
   return {member.client_host, member.ClientPort(/*tls=*/false), member.client_tls_port};
 }
 
-Roster::Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own,
-               Presentation presentation, std::string sentinel_name)
+Roster::Roster(const LocalNode& local, const HealthCheck* health,
+               const request::Admission* admission, ClientAddress own, Presentation presentation,
+               std::string sentinel_name)
     : local_(local),
       node_(&local.node()),
       health_(health),
+      admission_(admission),
       own_host_(std::move(own.host)),
       own_port_(own.port),
       own_tls_port_(own.tls_port),
@@ -57,7 +59,8 @@ commands::ClusterState Roster::Describe() const {
   cluster.enabled = presentation_ == Presentation::kCluster;
   // The rule is that of PING, so an election that only delays requests does not change the role.
   cluster.acts_as_primary = presentation_ == Presentation::kOneServer && local_.gate->open() &&
-                            local_.gate->PingError().empty();
+                            local_.gate->PingError().empty() &&
+                            !admission_->refuses_writes(request::Admission::kReadOnly);
   cluster.ok = status.leader != raft::kNoNode;
   cluster.own = status.id;
   cluster.term = status.term;

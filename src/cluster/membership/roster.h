@@ -14,6 +14,10 @@ namespace kiwi::raft {
 class Node;
 }
 
+namespace kiwi::request {
+class Admission;
+}
+
 namespace kiwi::membership {
 
 struct ClientAddress {
@@ -40,9 +44,9 @@ enum class Presentation : uint8_t {
 class Roster {
  public:
   // `own` is the address at which clients reach this node. `sentinel_name` is the master name in
-  // SENTINEL commands. `health` must outlive the roster.
-  Roster(const LocalNode& local, const HealthCheck* health, ClientAddress own,
-         Presentation presentation, std::string sentinel_name);
+  // SENTINEL commands. The pointers must outlive the roster.
+  Roster(const LocalNode& local, const HealthCheck* health, const request::Admission* admission,
+         ClientAddress own, Presentation presentation, std::string sentinel_name);
 
   Presentation presentation() const { return presentation_; }
   const std::string& sentinel_name() const { return sentinel_name_; }
@@ -63,6 +67,7 @@ class Roster {
   const LocalNode local_;
   raft::Node* const node_;
   const HealthCheck* const health_;
+  const request::Admission* const admission_;
   const std::string own_host_;
   std::atomic<int> own_port_;
   std::atomic<int> own_tls_port_;

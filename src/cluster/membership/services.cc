@@ -101,7 +101,8 @@ void AddLinkStats(const raft::PeerLinkStats& link, const metrics::Rows& rows) {
 Services::Services(const Dependencies& in)
     : local(in.local),
       health(in.local, in.check_conditions),
-      roster(in.local, &health, in.client_address, in.presentation, in.sentinel_name),
+      roster(in.local, &health, &in.path->admission, in.client_address, in.presentation,
+             in.sentinel_name),
       identity(in.local, in.self, in.peers, in.audit),
       admin(in.local, &health, &identity, in.request_restart),
       cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,

@@ -38,7 +38,6 @@ def test_every_node_acts_as_the_same_primary(cluster):
         others = {peer.port for peer in cluster.servers if peer is not server}
         assert {int(re.search(r"port=(\d+)", fields[f"slave{i}"])[1]) for i in range(2)} == others
         assert {int(port) for _, port, _ in client.command("ROLE")[2]} == others
-    assert "must be sent to the leader" in follower.command("FAILOVER")
 
     def offsets():
         return {int(offset) for _, _, offset in follower.command("ROLE")[2]} | {follower.command("ROLE")[1]}
@@ -54,6 +53,33 @@ def test_every_node_acts_as_the_same_primary(cluster):
         leader.start()
         assert late.read() == 2
     assert roles(clients[follower]) == roles(clients[other]) == PRIMARY, "the handover has closed no connection"
+
+
+def test_failover_works_on_a_follower(cluster):
+    old, (asked, other) = cluster.leader(), cluster.followers()
+    assert "is not a replica" in old.command("FAILOVER", "TO", "127.0.0.1", old.port)
+    assert asked.command("FAILOVER", "TO", "127.0.0.1", old.port) == "OK" and old.leads()
+    wait_until("the node knows that the others are ready",
+               lambda: set(asked.members("ready").values()) == {"yes"})
+    assert asked.command("FAILOVER") == "OK" and other.leads()
+    assert asked.command("FAILOVER", "TO", "127.0.0.1", asked.port) == "OK" and asked.leads()
+
+    old.pause()
+    try:
+        wait_until("the frozen node counts as failed", lambda: len(other.command("ROLE")[2]) == 1)
+        assert other.command("FAILOVER") == "OK" and other.leads()
+    finally:
+        old.resume()
+
+
+def test_a_read_only_follower_is_no_primary(cluster):
+    node = cluster.followers()[0]
+    ok(node.command("CONFIG", "SET", "network.read-only", "yes"))
+    told = node.client()
+    assert roles(told) == REPLICA
+    ok(node.command("CONFIG", "SET", "network.read-only", "no"))
+    wait_until("the misinformed client is disconnected", lambda: is_closed(told))
+    assert roles(node.client()) == PRIMARY
 
 
 def test_a_node_that_refuses_clients_is_no_primary_and_corrects_that(start_cluster):
