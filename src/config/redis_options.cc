@@ -46,7 +46,7 @@ constexpr OptionSpec kUnimplemented[] = {
     Enum("compat.gopher-enabled", {}, "no", "no", kMutable | kRestricted,
          "Kiwi does not speak Gopher."),
     Enum("compat.import-mode", {}, "no", "no", kMutable | kRestricted,
-         "Use kiwi-ctl import, which needs no special mode."),
+         "Use kiwi-ctl import, which turns import mode on and off by itself."),
     Enum("compat.key-memory-histograms", {}, "no", "no", kMutable | kRestricted,
          "INFO has no histograms of keys; use MEMORY USAGE."),
     Enum("compat.locale-collate", {}, "", "|C|POSIX", kMutable | kRestricted,

@@ -1077,33 +1077,36 @@ class CommandLine {
     CLI::Option* const source = command->add_option(
         "source", import_.source,
         "redis[s]://[user:password@]host:port, an RDB file, an AOF or its directory");
+    command->add_option("--master", import_.master_name,
+                        "The name of the master, if the source is a Sentinel that watches several");
+    command->add_flag("--dry-run", import_.dry_run,
+                      "Change nothing, and report what the import needs and what it would do");
     command->add_flag("--cutover", import_.cutover,
-                      "Catch up, pause the source's writes, compare, and watch the clients move");
+                      "Catch up, compare, pause the source's writes, and watch the clients move");
     command->add_flag("--follow", import_.follow,
-                      "Forward changes until Ctrl-C, then compare; with --cutover, until SIGUSR1");
+                      "Forward and compare changes until Ctrl-C; with --cutover, until SIGUSR1");
     command->add_flag("--no-watch", import_.no_watch, "Do not wait for the clients to move")
         ->needs("--cutover");
     command
         ->add_flag("--until-stopped", import_.until_stopped,
                    "Keep following while the source is unreachable")
         ->needs("--follow");
-    command->add_flag("--flush", import_.flush, "Delete the keys in Kiwi first");
-    command->add_flag("--replace", import_.replace, "Overwrite keys that already exist in Kiwi");
+    command->add_flag("--flush", import_.flush, "Delete the keys and functions in Kiwi first");
     command->add_flag("--keep-going", import_.keep_going,
                       "Report and skip anything that cannot be imported");
-    command->add_flag("--only-this-node", import_.only_this_node,
-                      "Do not import the other masters of a Redis Cluster");
     command->add_flag("--skip-users", import_.skip_users, "Do not copy ACL users");
+    command->add_flag("--skip-settings", import_.skip_settings,
+                      "Do not copy settings, such as the eviction policy");
     command->add_flag("--skip-compare", import_.skip_compare,
                       "Do not compare Kiwi's data with the source");
     command
         ->add_flag("--finish", import_.finish,
-                   "Only correct the expiry times left by a killed import")
-        ->excludes(source, "--cutover", "--follow", "--flush");
+                   "Only end the import mode of an abandoned import, and keep its data")
+        ->excludes(source, "--dry-run", "--cutover", "--follow", "--flush");
     command
         ->add_flag("--unpause", import_.unpause,
                    "Only resume writes on the source, to roll back a cutover")
-        ->excludes("--cutover", "--follow", "--flush", "--finish");
+        ->excludes("--dry-run", "--cutover", "--follow", "--flush", "--finish");
     AddTlsFlags(command, "--source-", &source_tls_flags_);
     command->footer(
         "The password of the source can also be set in KIWI_IMPORT_AUTH, and that of its\n"

@@ -220,9 +220,7 @@ class KeyRestorer {
       const std::string expiry = std::to_string(state.expires_at_ms);
       std::vector<std::string_view> command = {"RESTORE", key, expiry, state.payload, "ABSTTL"};
       if (step.overwrites) command.emplace_back("REPLACE");
-      Pipeline::Request request{.db = step.db, .db_after = step.db, .slot = KeySlot(key)};
-      AppendCommand(command, &request.bytes);
-      KIWI_RETURN_IF_ERROR(pipeline_.Send(std::move(request)));
+      KIWI_RETURN_IF_ERROR(pipeline_.Send(RequestOf(step.db, key, command)));
     }
     return pipeline_.Flush();
   }

@@ -20,6 +20,7 @@ Db::Db(Keyspace& keyspace, int index, const AccessContext& access)
     : keyspace_(keyspace), index_(index), access_(access) {
   KIWI_CHECK(index >= 0 && index < keyspace.impl().database_count.load(std::memory_order_relaxed),
              "no such database");
+  access_.expires = keyspace.impl().import_mode.id() == 0;
 }
 
 int64_t AccessContext::FromUnixMs(int64_t unix_ms) const {
@@ -55,8 +56,8 @@ const Object* Db::FindNoTouch(std::string_view key) const {
 }
 
 bool Db::IsLiveExpiring(const Object& object) const {
-  if (access_.due != nullptr) access_.due->Met(index_, object, access_.now_ms);
-  return !object.ExpiredAt(access_.now_ms);
+  if (access_.due_keys() != nullptr) access_.due->Met(index_, object, access_.now_ms);
+  return !object.ExpiredAt(access_.expiry_ms());
 }
 
 const Object* Db::Find(std::string_view key) const {
@@ -95,7 +96,8 @@ void Db::NoteExpired(std::string_view key) const {
 void Db::NoteField(const Object& hash, int64_t expire_at_ms) const {
   // A field that had expired by the last log entry already reads as missing, so it need not be
   // reported.
-  if (access_.due == nullptr || expire_at_ms == kNoExpiry || expire_at_ms <= access_.now_ms) return;
+  if (access_.due_keys() == nullptr || expire_at_ms == kNoExpiry || expire_at_ms <= access_.now_ms)
+    return;
   access_.due->Met(index_, hash.key(), expire_at_ms, access_.now_ms);
 }
 
@@ -126,12 +128,12 @@ bool Db::Delete(std::string_view key) {
 
 bool Db::HoldsExpired(std::string_view key) const {
   const Object* object = FindStored(key);
-  return object != nullptr && object->ExpiredAt(access_.now_ms);
+  return object != nullptr && object->ExpiredAt(access_.expiry_ms());
 }
 
 bool Db::DeleteExpired(std::string_view key) {
   if (!HoldsExpired(key)) return false;
-  const bool by_own_time = HasPassed(FindStored(key)->expire_at_ms(), access_.now_ms);
+  const bool by_own_time = HasPassed(FindStored(key)->expire_at_ms(), access_.expiry_ms());
   const Edit removes(*this, key);
   return by_own_time;
 }
@@ -139,7 +141,7 @@ bool Db::DeleteExpired(std::string_view key) {
 bool Db::SetExpiry(std::string_view key, int64_t at_ms) {
   Edit edit(*this, key);
   if (edit.object() == nullptr) return false;
-  if (at_ms <= access_.now_ms) {
+  if (at_ms <= access_.expiry_ms()) {
     ++keyspace_.impl().expired_keys;
     edit.Remove();
     return true;
@@ -259,7 +261,7 @@ int64_t Db::average_ttl_ms() const {
 }
 
 void Db::NoteAllExpired() const {
-  if (access_.due == nullptr) return;
+  if (access_.due_keys() == nullptr) return;
   std::vector<const Object*> found;
   ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
     if (stripe.expiring() + stripe.expiring_hashes() == 0) return true;
@@ -348,7 +350,7 @@ const Object* Db::DrawKey(Random& random) const {
       return true;
     });
     // Also skip a key that has expired since the last entry, because it is about to be deleted.
-    const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
+    const bool due = access_.due_keys() != nullptr && object->ExpiredAt(access_.due->now_ms());
     if (IsLive(*object) && !due) return object;
   }
   return nullptr;

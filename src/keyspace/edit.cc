@@ -36,7 +36,7 @@ Edit::Edit(Db& db, std::string_view key)
   if (stripe_ == nullptr) return;
   impl_.stripe(home()).cells.Prefetch(ModifiedCells::CellOf(hash_, db_index_));
   object_ = stripe_->table(slot_).Find(hash_, key_);
-  const int64_t now_ms = db.access().now_ms;
+  const int64_t now_ms = db.access().expiry_ms();
   if (object_ != nullptr && object_->ExpiredAt(now_ms)) RemoveExpired(now_ms);
   if (object_ != nullptr) old_type_ = object_->type();
 }

@@ -14,6 +14,7 @@
 
 #include "keyspace/change.h"
 #include "keyspace/db_stripe.h"
+#include "keyspace/import_mode.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/lazy_free.h"
 #include "keyspace/records.h"
@@ -114,6 +115,7 @@ struct Keyspace::Impl {
   KeyspaceOptions options;
   Records records;  // changed with all stripes held exclusively
   SlotStates slots{&records};
+  ImportMode import_mode{&records};
   SlotWatch slot_watch;
   Uploads uploads{*this};
   CheckpointHook checkpoint;

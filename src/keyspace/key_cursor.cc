@@ -61,8 +61,8 @@ KeyCursor::~KeyCursor() {
 
 bool KeyCursor::IsLive(std::string_view key, int64_t expire_at_ms) {
   if (expire_at_ms == kNoExpiry) return true;
-  if (access_.due != nullptr) access_.due->Met(db_index_, key, expire_at_ms, access_.now_ms);
-  return expire_at_ms > access_.now_ms;
+  if (access_.due_keys() != nullptr) access_.due->Met(db_index_, key, expire_at_ms, access_.now_ms);
+  return expire_at_ms > access_.expiry_ms();
 }
 
 KeyCursor::Step KeyCursor::Next(KeyList* keys) {

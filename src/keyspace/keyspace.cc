@@ -241,8 +241,11 @@ CommandCall::~CommandCall() {
     cause_.at_end->OnCommandDone(db_);
 }
 
+uint64_t Keyspace::import_id() const { return impl_->import_mode.id(); }
+
 void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
                               std::vector<ExpiredKey>* out) const {
+  if (import_id() != 0) return;
   struct Due {
     int64_t at_ms;
     int db;

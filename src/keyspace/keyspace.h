@@ -95,7 +95,7 @@ struct HashedKey {
 // The time and context of a command. A write uses the time of its own log entry. A read uses the
 // time of the last entry that it may see.
 struct AccessContext {
-  int64_t now_ms = 0;            // replicated clock; keys that expire at or before it are gone
+  int64_t now_ms = 0;            // replicated clock
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
   uint64_t log_index = 0;        // entry being applied; 0 for reads
   const Cause* cause = nullptr;  // for change listeners
@@ -103,11 +103,17 @@ struct AccessContext {
   uint32_t access_s = 0;
   DueKeys* due = nullptr;                    // reads only: collects keys that are due to expire
   bool notes_access = true;                  // whether a lookup updates the key's LRU/LFU state
+  bool expires = true;                       // set by Db; false in import mode (import_mode.h)
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
   // The level of the entry being applied. A read runs on one node only, so it uses the newest.
   uint64_t feature_level = kNewestFeatureLevel;
   const HashedKey* hashed_key = nullptr;  // Optional. It saves work, and changes no result.
+
+  // Keys and fields whose expiry time is at or before this time are gone.
+  int64_t expiry_ms() const { return expires || now_ms < 0 ? now_ms : 0; }
+  // Returns where a read records the keys that are due to expire, or null.
+  DueKeys* due_keys() const { return expires ? due : nullptr; }
 
   // These return KeySlot(key) and Hash64(key, seed).
   uint16_t SlotOf(std::string_view key) const {
@@ -184,6 +190,9 @@ class Keyspace {
   Records& records();
   const Records& records() const;
 
+  // Returns the id of the running import, or 0 outside import mode (import_mode.h). Thread-safe.
+  uint64_t import_id() const;
+
   // The slots that this shard serves.
   SlotStates& slots();
   const SlotStates& slots() const;
@@ -228,7 +237,7 @@ class Keyspace {
 
   // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired
   // fields, ordered by expiry time. The call is very cheap if there are none. The caller must hold
-  // the stripe's lock, in shared or exclusive mode.
+  // the stripe's lock, in shared or exclusive mode. Finds nothing in import mode.
   struct ExpiredKey {
     int db;
     std::string key;
@@ -366,7 +375,7 @@ class Db {
 
   Keyspace& keyspace_;
   const int index_;
-  const AccessContext access_;
+  AccessContext access_;
 };
 
 }  // namespace kiwi::keyspace

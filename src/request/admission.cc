@@ -599,17 +599,21 @@ bool Admission::MayReadStale(const SessionState& session) const {
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
-  const std::string_view error = WriteError(request, MayAddData(batch.session(), request));
+  const SessionState& session = batch.session();
+  const std::string_view error = WriteError(session, request, MayAddData(session, request));
   if (error.empty()) return std::nullopt;
   if (node_->storage_failed() || node_->short_of_space())
     batch.outcome.end = BatchEnd::kProvedNothing;
   return recorder_->Reject(batch, request, error);
 }
 
-std::string_view Admission::WriteError(const Request& request, bool adds_data) const {
+std::string_view Admission::WriteError(const SessionState& session, const Request& request,
+                                       bool adds_data) const {
   if (node_->storage_failed()) return kStorageFailedError;
   if (adds_data && node_->short_of_space()) return kShortOfSpaceError;
   if (request.on_replica) return kReadOnlyError;
+  if (session.import_id() != keyspace_.import_id()) [[unlikely]]
+    return session.import_id() == 0 ? kImportModeError : kImportEndedError;
   const uint8_t why = no_writes_.load(std::memory_order_relaxed);
   if (why == 0) return {};
   if ((why & kDisputed) != 0) return kDisputedError;

@@ -253,12 +253,13 @@ class Admission {
 
   // The collaborators must outlive every call. `redirect` is null unless cluster-enabled is set.
   Admission(raft::Node* node, Authorizer* authorizer, const ClientGate* gate,
-            const keyspace::SlotStates* slots, const Redirect* redirect, Breaker* breaker,
+            const keyspace::Keyspace* keyspace, const Redirect* redirect, Breaker* breaker,
             MemoryLimiter* memory, CommandRecorder* recorder)
       : node_(node),
         authorizer_(authorizer),
         gate_(gate),
-        slots_(*slots),
+        keyspace_(*keyspace),
+        slots_(keyspace->slots()),
         redirect_(redirect),
         breaker_(breaker),
         memory_(memory),
@@ -275,7 +276,8 @@ class Admission {
   // cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
-  std::string_view WriteError(const Request& request, bool adds_data = true) const;
+  std::string_view WriteError(const SessionState& session, const Request& request,
+                              bool adds_data = true) const;
   // Returns false if Admit would refuse or redirect the batch's blocked command. Takes no lock.
   bool Serves(const Batch& batch) const;
   // Returns true if Serves() would return true for every batch. Takes no lock.
@@ -311,6 +313,7 @@ class Admission {
   raft::Node* const node_;
   Authorizer* const authorizer_;
   const ClientGate* const gate_;
+  const keyspace::Keyspace& keyspace_;
   const keyspace::SlotStates& slots_;
   const Redirect* const redirect_;
   Breaker* const breaker_;

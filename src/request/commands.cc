@@ -475,7 +475,7 @@ constexpr CommandSpec kClientSubcommands[] = {
     Spec("id", Id, 2, kOwnSetting, kNoKeys,
          {"", "5.0.0", "O(1)", "Returns the id of the connection."}),
     Spec("import-source", ImportSource, 3, kOwn | kCheap, kNoKeys,
-         {"(ON | OFF)", "8.1.0", "O(1)", "Accepts only OFF, because Kiwi has no import mode."}),
+         {"(ON | OFF)", "8.1.0", "O(1)", "Accepts only OFF. Kiwi has its own command IMPORT."}),
     Spec("info", Info, 2, kOwn, kNoKeys,
          {"", "6.2.0", "O(1)", "Returns the connection's line of CLIENT LIST."},
          {.tips = "nondeterministic_output"}),

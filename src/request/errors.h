@@ -47,6 +47,11 @@ inline constexpr std::string_view kStaleError =
     "another node, or see CLIENT CONSISTENCY";
 inline constexpr std::string_view kReadOnlyError =
     "READONLY You can't write against a read only replica.";
+inline constexpr std::string_view kImportModeError =
+    "READONLY The cluster is in import mode, so only kiwi-ctl import may write";
+inline constexpr std::string_view kImportEndedError =
+    "READONLY This connection's import is not running here: it has been ended or replaced, or the "
+    "node has lost its data, or its shard was added later";
 inline constexpr std::string_view kNotAShardError =
     "MISCONF This node holds the data of a shard; restart it with cluster-enabled yes and a "
     "raft.port";

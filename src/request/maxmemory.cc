@@ -113,6 +113,11 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
   }
 }
 
+EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace) {
+  if (keyspace.import_id() != 0) return EvictionPolicy::kNoEviction;
+  return static_cast<EvictionPolicy>(keyspace.Get(&KeyspaceOptions::maxmemory_policy));
+}
+
 keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
   return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly,
           ThreadMayBlock()};
@@ -128,9 +133,7 @@ uint64_t Evictor::limit() const {
 }
 
 bool Evictor::enabled() const {
-  const auto policy =
-      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
-  return policy != EvictionPolicy::kNoEviction && limit() != 0;
+  return limit() != 0 && PolicyInForce(*keyspace_) != EvictionPolicy::kNoEviction;
 }
 
 bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 0) != 0; }
@@ -163,8 +166,7 @@ bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
 }
 
 Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
-  const auto policy =
-      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
+  const EvictionPolicy policy = PolicyInForce(*keyspace_);
   if (policy == EvictionPolicy::kNoEviction || bytes_max == 0) return {};
   const KeyTotals totals = CountEvictable(policy);
   Outcome outcome = {.exhausted = totals.back() == 0};

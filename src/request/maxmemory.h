@@ -99,7 +99,7 @@ class Evictor {
   // The arguments must outlive the evictor.
   Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats);
 
-  // Returns false if the policy is noeviction or maxmemory is 0.
+  // Returns false if the policy is noeviction or maxmemory is 0, and in import mode.
   bool enabled() const;
   // OverLimit returns true if memory use is above maxmemory, and NearLimit if it is close to
   // maxmemory. Both return false unless the evictor is enabled.

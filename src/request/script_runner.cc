@@ -63,7 +63,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   if (!may_write && batch.has_pending_writes()) return Attach(batch, request, target);
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
   if (may_write && target.program->habits->writes.load(std::memory_order_relaxed) &&
-      admission_->WriteError(request).empty()) {
+      admission_->WriteError(batch.session(), request).empty()) {
     return Log(batch, request, target);
   }
 
@@ -96,7 +96,7 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
   ScriptRun run{.target = target,
                 .held = keyspace::StripeSet::All(),
                 .budget = keyspace::kApplyLimitMax,
-                .admission = AdmissionOf(request)};
+                .admission = AdmissionOf(batch, request)};
   const size_t begin = reply.buffer().size();
   CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
   ReadPath::Lookups lookups;
@@ -127,7 +127,7 @@ std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
 }
 
 std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
-  if (admission_->WriteError(request).empty() ||
+  if (admission_->WriteError(batch.session(), request).empty() ||
       !DeclaresWrites(commands::FindScript(batch.ArgsOf(request), keyspace_->scripts()))) {
     return std::nullopt;
   }
@@ -158,7 +158,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
                   .held = stripes,
                   .budget = may_block == MayBlock::kNo ? commands::kQuickScriptWork
                                                        : keyspace::kApplyLimitMax,
-                  .admission = AdmissionOf(request)};
+                  .admission = AdmissionOf(batch, request)};
     ReadPath::Lookups lookups;
     {
       const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
@@ -194,11 +194,11 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
   }
 }
 
-ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
+ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& request) const {
   return {.out_of_memory = request.out_of_memory,
           .cluster_mode = admission_->cluster_enabled(),
           .allow_all = commands::ScriptHost::AllowsAll(),
-          .write_error = admission_->WriteError(request),
+          .write_error = admission_->WriteError(batch.session(), request),
           .renames = commands::Renames::Local().encoded()};
 }
 
@@ -210,7 +210,7 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
   const bool may_publish = MayPublish(args, target);
   const std::string receivers = commands::ReceiverCounts::Encode(
       *pubsub_, may_publish ? commands::ScriptInputs(args) : Args());
-  ScriptAdmission admission = AdmissionOf(request);
+  ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
   if (may_publish) admission.barrier = pubsub_->Barrier();
   return commands::LoggedScriptArgs(

@@ -62,7 +62,7 @@ class ScriptRunner {
   Step Log(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> Prepare(Batch& batch, Request& request, commands::Args args,
                               const commands::ScriptTarget& target);
-  commands::ScriptAdmission AdmissionOf(const Request& request) const;
+  commands::ScriptAdmission AdmissionOf(const Batch& batch, const Request& request) const;
   std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
                                            commands::Args args,
                                            const commands::ScriptTarget& target) const;

@@ -202,6 +202,7 @@ void SessionState::Reset() {
   SetNoTouch(false);
   db_ = 0;
   SetReadOnly(false);
+  import_id_ = 0;
   consistency_.reset();
   trace_ = nullptr;
   resp_version_ = 2;

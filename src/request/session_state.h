@@ -172,6 +172,7 @@ class SessionState final : public commands::SessionView {
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
   const TraceId& trace_id() const { return trace_; }  // Null if tracing is off.
+  uint64_t import_id() const { return import_id_; }   // 0 unless the client is an importer.
   void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
   // Returns false if CLIENT NO-TOUCH keeps the command from updating the access times of keys.
   bool Touches(const commands::Command& command) const {
@@ -223,6 +224,7 @@ class SessionState final : public commands::SessionView {
   void NoteFollowsRedirects() override {
     record->SetFlag(connection::ClientRecord::kFollowsRedirects, true);
   }
+  void SetImportId(uint64_t id) override { import_id_ = id; }
   void SetReadOnly(bool on) override { record->SetFlag(connection::ClientRecord::kReadOnly, on); }
   commands::ReadConsistency consistency() const override;
   void SetConsistency(commands::ReadConsistency consistency) override {
@@ -260,6 +262,7 @@ class SessionState final : public commands::SessionView {
   ClientLimit exceeded_limit_ = ClientLimit::kNone;
   std::optional<commands::ReadConsistency> consistency_;  // Set by CLIENT CONSISTENCY.
   uint64_t last_write_ = 0;  // The log index of the client's last write.
+  uint64_t import_id_ = 0;   // Set by IMPORT ATTACH.
   TraceId trace_;            // Set by CLIENT TRACE.
   commands::ClientPriority priority_ = commands::ClientPriority::kNormal;
   bool priority_chosen_ = false;  // CLIENT PRIORITY has overridden the commands' defaults.

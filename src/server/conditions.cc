@@ -35,6 +35,10 @@ constexpr health::Kind kPaused = {"paused", Severity::kDegraded, kNoEffect,
                                   "wait for the timeout, or run CLIENT UNPAUSE"};
 constexpr health::Kind kReadOnly = {"read-only", Severity::kDegraded, kNoEffect,
                                     "run CONFIG SET network.read-only no"};
+constexpr health::Kind kImporting = {
+    "importing", Severity::kDegraded, kNoEffect,
+    "wait for the import; if it was abandoned, repeat it with --flush, or keep what has arrived "
+    "with kiwi-ctl import --finish"};
 constexpr health::Kind kMaxClients = {"maxclients", Severity::kDegraded, kNoEffect,
                                       "close idle connections, or raise maxclients"};
 constexpr health::Kind kOverloaded = {
@@ -145,6 +149,8 @@ void ServerConditions::Check(health::ConditionList& out) {
       {.remedy = pauses_all ? "wait for the timeout, because even CLIENT UNPAUSE is held" : ""});
   out.Check(kReadOnly, If(admission.refuses_writes(request::Admission::kReadOnly),
                           "network.read-only refuses writes"));
+  out.Check(kImporting, If(parts_.engine->keyspace().import_id() != 0,
+                           "only kiwi-ctl import may write, and no key expires or is evicted"));
   const size_t clients_max = parts_.acceptor.max_clients();
   out.Check(kMaxClients,
             If(parts_.registry.count() >= clients_max,

@@ -29,6 +29,7 @@ namespace kiwi::commands {
   ROW(Expire)              \
   ROW(Scan)                \
   ROW(Dump)                \
+  ROW(Import)              \
   ROW(Connection)          \
   ROW(Client)              \
   ROW(Server)              \

@@ -1,5 +1,6 @@
 """Sets up the sources of a migration, and interrupts imports from them under writes."""
 import contextlib
+import pathlib
 import signal
 import socket
 import threading
@@ -8,7 +9,7 @@ import time
 from testing.ctl import RunningImport, ctl, succeeded
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, source_url, start_sentinels
-from testing.resp import info, ok
+from testing.resp import as_dict, info, ok
 from testing.shards import SLOTS, form_valkey_cluster, key_slot
 from testing.wait import join_all, wait_until
 
@@ -23,10 +24,27 @@ def managed_url(servers, *forbidden):
     return source_url(servers[0]).replace("//", "//tenant:secret@")
 
 
-def forget_migration(journals):
-    """Deletes the file that makes an import refuse to repeat a migration."""
-    for record in journals.glob("cutover-*"):
-        record.unlink()
+def unread_bytes(server):
+    """Returns how many bytes wait in the kernel for the server's connections."""
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(queues.split(":")[1], 16) for _, local, _, state, queues, *_ in rows
+               if local.endswith(f":{server.port:04X}") and state == "01")
+
+
+def as_importer(node):
+    """Returns a connection that may write during the running import."""
+    client = node.client()
+    ok(client.command("IMPORT", "ATTACH", as_dict(client.command("IMPORT", "STATUS"))["id"]))
+    return client
+
+
+def stall_under_pause(running, node):
+    """Starts the cutover of an idle source, and keeps it in its last comparison until `node` is resumed."""
+    running.await_line("starts the cutover")
+    node.pause()
+    running.start_cutover()
+    running.await_line("writes on the source are paused")
+    wait_until("it waits for Kiwi", lambda: unread_bytes(node) > 0)
 
 
 class Counter(threading.Thread):
@@ -82,7 +100,7 @@ def start_valkey_cluster(start):
     return servers
 
 
-def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, cluster=False, down_after=None,
+def interrupt_cutovers(start, node, chance, folder, *, rounds, keys, cluster=False, down_after=None,
                        psync=True):
     """Sends a signal to `rounds` cutovers at random moments, and lets a last one finish.
 
@@ -101,13 +119,13 @@ def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, c
 
     for _ in range(rounds):
         if not psync:
-            events = chance.choice(("", "EA"))
+            tracking = chance.choice("+-") + "client|tracking"
             for server in servers:
-                ok(server.command("CONFIG", "SET", "notify-keyspace-events", events))
+                ok(server.command("ACL", "SETUSER", "tenant", tracking))
         with RunningImport(folder, node, *words) as running:
             # Each phase gets its share of the signals, however short it is.
-            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("are paused", 0.3),
-                                            ("keys compared", 0.3), ("pausing the source", 0.02)])
+            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("imported in", 2),
+                                            ("are paused", 0.1), ("keys compared", 0.05), ("pausing the source", 0.02)])
             running.await_line(phase)
             time.sleep(chance.uniform(0, seconds))
             running.process.send_signal(chance.choice(SIGNALS))
@@ -115,8 +133,8 @@ def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, c
             if code == 0 or "clients can move" in running.said():
                 expect_all_writes(node, counters)
             if "--unpause URL undoes" in running.said():  # The signal came too late to prevent the cutover.
-                succeeded(ctl("import", "--unpause", "--yes", url))
-                forget_migration(journals)
+                succeeded(ctl("import", "--unpause", url))
+                node.command("FLUSHALL")  # Otherwise Kiwi refuses to repeat a migration.
         for counter in counters:
             counter.await_progress()
         assert all(down_after_ms(sentinel) == down_after for sentinel in sentinels)

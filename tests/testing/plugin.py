@@ -34,7 +34,9 @@ def pytest_addoption(parser):
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
     add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
     add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
-    add("--megabytes", type=int, default=50, help="the size of the data in the tests of rolling restarts")
+    add("--megabytes", type=int, default=50, help="the size of the data in rolling restarts, or of an imported key")
+    add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
+    add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
     add("--cells", type=int, default=100, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
@@ -187,13 +189,6 @@ def cluster(start_cluster):
 def reference(start_reference):
     """The valkey-server to compare with."""
     return start_reference()
-
-
-@pytest.fixture
-def journals(tmp_path, monkeypatch):
-    """The folder in which imports keep their records, in place of the user's."""
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    return tmp_path / "kiwi-ctl"
 
 
 @pytest.fixture

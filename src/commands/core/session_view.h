@@ -72,6 +72,9 @@ class SessionView {
   virtual void SetNoTouch(bool on) = 0;
   virtual void NoteFollowsRedirects() = 0;  // Shown by CLIENT LIST; has no other effect.
 
+  // Lets the connection write only while the import with this id runs (IMPORT ATTACH).
+  virtual void SetImportId(uint64_t /*id*/) {}
+
   // Lets a follower answer this connection's reads instead of redirecting them (READONLY).
   virtual void SetReadOnly(bool on) = 0;
   virtual ReadConsistency consistency() const = 0;

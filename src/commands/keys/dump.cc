@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <limits>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -147,7 +148,7 @@ int64_t ExpiryOfField(const Db& db, const rdb::DecodedValue& value, size_t i) {
 // Returns true for a hash whose fields have all expired.
 bool HasNoLiveField(const Db& db, const rdb::DecodedValue& value) {
   for (size_t i = 0; i < value.fields.size(); ++i) {
-    if (!keyspace::HasPassed(ExpiryOfField(db, value, i), db.access().now_ms)) return false;
+    if (!keyspace::HasPassed(ExpiryOfField(db, value, i), db.access().expiry_ms())) return false;
   }
   return !value.fields.empty();
 }
@@ -328,10 +329,42 @@ bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t
     return value.stream.last_id == stream->last_id &&
            MergeStream(value.stream, *stream, [](size_t) {});
   }
-  if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return true;
+  if (keyspace::HasPassed(at_ms, db.access().expiry_ms()) || HasNoLiveField(db, value)) return true;
   Store(db, key, value, at_ms);
   NoteUse(db, key, use);
   return true;
+}
+
+bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value) {
+  const std::optional<std::string_view> opened = rdb::OpenPayload(payload);
+  if (!opened) {
+    ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
+    return false;
+  }
+  const std::string_view body = *opened;
+  const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
+  const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
+  int64_t bytes_left = bytes_max;
+  const bool valid = rdb::DecodeValue(body, value, &bytes_left);
+  if (bytes_left < 0) {
+    RefuseOverBudget(ctx);
+    return false;
+  }
+  const int64_t bytes = bytes_max - bytes_left;
+  if (ctx.script == nullptr) {
+    Spend(ctx.budget, {.growth = std::max<int64_t>(bytes - allowance, 0)});
+  } else {  // A script can restore the same payload many times, so charge it the full cost.
+    const auto elements =
+        static_cast<int64_t>(value->elements.size() + value->fields.size() + value->scores.size());
+    Spend(ctx.budget, {.work = elements * kElementWork + static_cast<int64_t>(body.size()) + bytes,
+                       .growth = std::max(bytes, elements * kElementGrowth)});
+  }
+  if (!valid) ctx.reply.Error("ERR Bad data format");
+  return valid;
+}
+
+uint64_t GrowthOfPayload(Args head, std::string_view payload) {
+  return GrowthOfArgs(head) + Allocated(rdb::RestoredBytesMax(payload));
 }
 
 namespace {
@@ -386,30 +419,6 @@ int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
 }
 
-// Decodes a RESTORE payload and charges its cost. Returns false after replying with an error if the
-// payload is malformed or expands beyond the budget. An uncompressed payload always fits.
-bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* value) {
-  const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
-  const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
-  int64_t bytes_left = bytes_max;
-  const bool valid = rdb::DecodeValue(body, value, &bytes_left);
-  if (bytes_left < 0) {
-    RefuseOverBudget(ctx);
-    return false;
-  }
-  const int64_t bytes = bytes_max - bytes_left;
-  if (ctx.script == nullptr) {
-    Spend(ctx.budget, {.growth = std::max<int64_t>(bytes - allowance, 0)});
-  } else {  // A script can restore the same payload many times, so charge it the full cost.
-    const auto elements =
-        static_cast<int64_t>(value->elements.size() + value->fields.size() + value->scores.size());
-    Spend(ctx.budget, {.work = elements * kElementWork + static_cast<int64_t>(body.size()) + bytes,
-                       .growth = std::max(bytes, elements * kElementGrowth)});
-  }
-  if (!valid) ctx.reply.Error("ERR Bad data format");
-  return valid;
-}
-
 void Restore(Context& ctx) {
   ArgParser parser(ctx.args, 4);
   const RestoreOptions options = ParseRestoreOptions(parser);
@@ -421,19 +430,15 @@ void Restore(Context& ctx) {
   int64_t ttl = 0;
   if (!IntArg(ctx, ctx.args[2], &ttl)) return;
   if (ttl < 0) return ctx.reply.Error("ERR Invalid TTL value, must be >= 0");
-  const auto body = rdb::OpenPayload(ctx.args[3]);
-  if (!body) {
-    return ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
-  }
   rdb::DecodedValue value;
-  if (!DecodeWithinBudget(ctx, *body, &value)) return;
+  if (!PayloadArg(ctx, ctx.args[3], &value)) return;
 
   RestoreValue(ctx.db, key, value, ExpireTime(ctx, ttl, options.absolute_ttl), options.use);
   ctx.reply.Ok();
 }
 
 uint64_t GrowthOfRestore(Args args, const keyspace::Db*) {
-  return GrowthOfArgs(args.first(2)) + Allocated(rdb::RestoredBytesMax(args[3]));
+  return GrowthOfPayload(args.first(2), args[3]);
 }
 
 constexpr CommandSpec kDumpCommands[] = {

@@ -1,4 +1,4 @@
-// Serializes and restores whole values, for DUMP, RESTORE and slot migration.
+// Serializes and restores whole values, for DUMP, RESTORE, slot migration and imports.
 #pragma once
 
 #include <cstdint>
@@ -7,6 +7,7 @@
 #include <string_view>
 
 #include "base/function_ref.h"
+#include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/rdb/values/decoder.h"
 
@@ -43,5 +44,12 @@ void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& val
 // type, or is a stream piece that does not continue the stored stream.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
+
+// Decodes a DUMP payload and charges its cost. Returns false after replying with an error if the
+// payload is malformed or expands beyond the budget. An uncompressed payload always fits.
+bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value);
+// Returns an upper bound on the memory that storing `payload` adds. `head` are the command's
+// arguments up to its key.
+uint64_t GrowthOfPayload(Args head, std::string_view payload);
 
 }  // namespace kiwi::commands

@@ -93,7 +93,11 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   ctx.reply.Integer(gone);
 }
 
-void Evict(Context& ctx) { DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2)); }
+void Evict(Context& ctx) {
+  // A node may have chosen the keys before it applied the start of the import.
+  if (ctx.keyspace.import_id() != 0) return ctx.reply.Integer(0);
+  DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2));
+}
 
 // Implements _migrated: deletes a key that MIGRATE has sent, unless the key has changed since the
 // log index in args[2]. Fails if the key's slot has begun to move to another shard in the meantime.

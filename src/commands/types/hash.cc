@@ -425,7 +425,7 @@ std::string UnixText(const Context& ctx, int64_t at_ms) {
 // with the result for each field.
 void Retime(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& conditions,
             FunctionRef<void(FieldResult)> report) {
-  const bool deletes = HasPassed(at_ms, ctx.now_ms());
+  const bool deletes = HasPassed(at_ms, ctx.db.access().expiry_ms());
   HashWriter hash(ctx.db, ctx.args[1]);
   std::vector<std::string_view> changed;
   for (const std::string_view field : fields) {
@@ -543,7 +543,7 @@ void Hgetex(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
   if (!FieldTimeArg(ctx, options.expiry, "hgetex", &at_ms)) return;
   if (object == nullptr) return ReplyNulls(ctx, fields.size());
-  if (HasPassed(at_ms, ctx.now_ms())) {
+  if (HasPassed(at_ms, ctx.db.access().expiry_ms())) {
     ReportEvents(ctx, {'h', "hexpired"});
     return ctx.keyspace.CountExpiredFields(TakeFields(ctx, fields));
   }
@@ -622,7 +622,7 @@ void Hsetex(Context& ctx) {
   if (!MeetsFieldCondition(ctx, object, pairs, options.fields_must_exist))
     return ctx.reply.Integer(0);
   ReportFields(ctx, pairs, 2);
-  if (options.expiry.unit && at_ms <= ctx.now_ms()) {
+  if (options.expiry.unit && at_ms <= ctx.db.access().expiry_ms()) {
     SetExpiredFields(ctx, pairs);
   } else {
     SetFieldsWithTime(ctx, pairs, at_ms);

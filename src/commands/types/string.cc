@@ -47,7 +47,7 @@ bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
 // Stores the value with the expiry `at_ms`. If that time has passed, stores nothing and expires the
 // old value.
 void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_t at_ms) {
-  if (at_ms != kNoExpiry && at_ms <= ctx.now_ms()) {
+  if (at_ms != kNoExpiry && at_ms <= ctx.db.access().expiry_ms()) {
     ctx.db.SetExpiry(key, at_ms);
   } else {
     StringSet(ctx.db, key, value, at_ms);
@@ -661,7 +661,7 @@ void StoreCounter(Context& ctx, const IncrexOptions& options, const Object* old,
   } else if (!options.expiry.unit || (options.keeps_expiry && old_ms != kNoExpiry)) {
     ReportEvents(ctx, Counter::kEvent);
     Counter::Store(ctx, value, old_ms);
-  } else if (at_ms > ctx.now_ms()) {
+  } else if (at_ms > ctx.db.access().expiry_ms()) {
     ReportEvents(ctx, Counter::kEvent, kExpireEvent);
     Counter::Store(ctx, value, at_ms);
   } else {

@@ -20,10 +20,6 @@
 
 namespace kiwi::ctl {
 
-// How long a feed tries to reconnect to its server: normally, and after the operator has asked the
-// import to stop.
-inline constexpr int64_t kReconnectNs = 60'000'000'000;
-inline constexpr int64_t kReconnectAtStopNs = 2'000'000'000;
 // Interval between a feed's progress lines.
 inline constexpr int64_t kFeedReportNs = 10'000'000'000;
 
@@ -37,33 +33,28 @@ inline Status WritesUnknown(const Address& server, const std::string& what) {
               ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
 }
 
-// Returns the kAborted error for a source that a feed has given up on. Even a closed port does not
-// prove that Kiwi has all writes: the server may have dropped the link before it stopped, or the
-// port may belong to a tunnel that has closed.
-inline Status SourceLost(const Status& why) {
-  return {StatusCode::kAborted, "the source cannot be reached, so Kiwi may lack its last writes: " +
-                                    std::string(why.message())};
-}
-
 // The objects that a feed uses. They must outlive the feed.
 struct FeedContext {
   const ImportOptions* options = nullptr;
   const std::atomic<bool>* stop = nullptr;
   SourceServer* server = nullptr;
-  size_t index = 0;  // The index of `server` among the source's servers.
   ImportTarget* target = nullptr;
   Replayer* replayer = nullptr;  // Not shared with other feeds.
   ImportReport* report = nullptr;
   Clock* clock = nullptr;
   bool lists_libraries = false;  // The source answered FUNCTION LIST at the start.
-  // The slots that `server` serves (see ReadServedSlots). Used by the replica feed.
+  // The slots that `server` serves. Used by the replica feed.
   shards::SlotSet slots = shards::SlotSet::All();
   // Prefix of progress lines. Empty unless several feeds share the target.
   std::string label = {};
-  std::string advice = {};  // Appended to the progress line while Feed::close() is true.
   // Called while the feed waits for its server; runs KeepAlive on all feeds.
   std::function<void()> keep_alive = {};
 };
+
+// Repeats `attempt` after the connection to the server has broken, for the reason `why`, while it
+// fails with kNetwork. Returns kAborted if the server refuses
+// connections or stays away for a minute; with --until-stopped, only after a signal.
+Status Reconnect(const FeedContext& context, const Status& why, FunctionRef<Status()> attempt);
 
 // Transfers the data of one source server to Kiwi. Call Copy first. After an error, Kiwi may differ
 // from the source. Not thread-safe.
@@ -71,17 +62,16 @@ class Feed {
  public:
   virtual ~Feed() = default;
 
-  // Copies all keys, and passes the function libraries to the target's LibraryCopier. Calls `begin`
-  // after the server has delivered data and before the first write to Kiwi. `begin` may be called
-  // several times.
+  // Copies all keys and function libraries. Calls `begin` after the server has delivered data and
+  // before the first write to Kiwi. `begin` may be called several times.
   virtual Status Copy(FunctionRef<Status()> begin) = 0;
   // Forwards some changes, and waits up to wait_ms for more.
   virtual Status Step(int64_t wait_ms) = 0;
   // Forwards the changes that the feed knows of, and waits until Kiwi has executed them.
   virtual Status CatchUp() = 0;
-  // Like CatchUp, but also searches for changes that the server has not announced, which may
-  // require reading all keys. If the server takes no writes during the call, Kiwi has all of the
-  // server's data afterwards.
+  // Like CatchUp, but also copies the keys that were put off, and searches for changes that the
+  // server has not announced, which may require reading all keys. If the server takes no writes
+  // during the call, Kiwi has all of the server's data afterwards.
   virtual Status CatchUpFully() = 0;
   // Adds the server's writes since the last CatchUpFully to the import report, instead of
   // forwarding them. Returns kNetwork or kUnavailable if some writes may have been missed that a

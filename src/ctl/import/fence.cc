@@ -12,7 +12,6 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/process.h"
 #include "ctl/import/source.h"
 #include "request/errors.h"
 
@@ -24,10 +23,7 @@ namespace {
 
 constexpr int64_t kSentinelReplyMs = 3000;
 constexpr auto kHelloPatience = std::chrono::seconds(10);
-constexpr auto kPongPatience =
-    std::chrono::seconds(5);  // A Sentinel reconnects and pings each second.
 constexpr auto kRolePatience = std::chrono::seconds(15);  // A Sentinel reads INFO every 10 seconds.
-constexpr char kRecordPrefix[] = "fence-";
 constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
 // The lowest safe down-after-milliseconds. It must exceed kHoldMs, because a killed import can
 // leave a Sentinel without replies for that long.
@@ -41,20 +37,6 @@ uint64_t DownAfterMs(const client::Value& master) {
 Address AddressOfEntry(const client::Value& entry) {
   return {entry["ip"].text, static_cast<int>(entry["port"].number())};
 }
-
-// Returns the line that records a fenced server in the state file: its address, its id and, for a
-// Sentinel, the master's name.
-std::string RecordLine(const Member& member, const std::string& master_name = {}) {
-  return member.address.ToString() + " " + member.identity.id + " " + master_name;
-}
-
-// Erases a server or Sentinel from the state files of all cutovers. Matches by id, because the
-// files may list it under different addresses.
-void Forget(StateFile* record, const std::string& id, const std::string& master_name = {}) {
-  record->EraseEverywhere(kRecordPrefix, " " + id + " " + master_name);
-}
-
-bool IsSentinelLine(const std::string& line) { return !line.ends_with(' '); }
 
 // Waits until the Sentinel's down-after-milliseconds can be lowered to `down_after_ms` without the
 // Sentinel declaring a running master down. The Sentinel compares that setting with two durations:
@@ -75,12 +57,7 @@ Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
         silent_ms < down_after_ms / 4) {
       return {};
     }
-    const auto waited = std::chrono::steady_clock::now() - begin;
-    if (waited > kPongPatience && flags.find("disconnected") != std::string::npos &&
-        NobodyListens(AddressOfEntry(master))) {
-      return {};  // The master has stopped, so let the Sentinel fail over.
-    }
-    if (waited > kRolePatience) {
+    if (std::chrono::steady_clock::now() - begin > kRolePatience) {
       return {StatusCode::kUnavailable,
               "it sees no healthy master, so down-after-milliseconds stays raised and no "
               "failover starts. Repeat --unpause or, if the master is gone, run SENTINEL SET " +
@@ -95,12 +72,6 @@ void KeepFirstError(Status* first, const Status& next) {
 }
 
 }  // namespace
-
-Sentinels::Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report)
-    : connect_(std::move(source_login)), record_(record), report_(report) {
-  connect_.user.clear();
-  connect_.password = ReadSecretVariable("KIWI_IMPORT_SENTINEL_AUTH");
-}
 
 Status Sentinels::Find(const SourceAddress& master, size_t count) {
   if (CountProcesses() >= count) return {};
@@ -270,14 +241,11 @@ Status Sentinels::DelayFailover(bool delay) {
           if (!delay) KIWI_RETURN_IF_ERROR(AwaitHealthyMaster(client, sentinel.master_name, ms));
         }
         if (delay) ms += kFailoverDelayMs;
-        if (delay) record_->Add(RecordLine(sentinel.member, sentinel.master_name));
         KIWI_ASSIGN_OR_RETURN(const client::Value reply,
                               client->Command({"SENTINEL", "SET", sentinel.master_name,
                                                "down-after-milliseconds", std::to_string(ms)}));
-        if (reply.error)
-          return {StatusCode::kInvalidArgument, "SENTINEL SET failed: " + reply.text};
-        if (!delay) Forget(record_, sentinel.member.identity.id, sentinel.master_name);
-        return {};
+        if (!reply.error) return {};
+        return {StatusCode::kInvalidArgument, "SENTINEL SET failed: " + reply.text};
       });
 }
 
@@ -294,13 +262,6 @@ constexpr int64_t kCommitMs = int64_t{24} * 3600 * 1000;
 // the Sentinel is still seen while its command connection is closed.
 bool IsSentinelConnection(const std::string& name) {
   return name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"));
-}
-
-// Returns a unique key for a member: its id or, for a replica, its address, because all replicas of
-// a master share one replication id.
-std::string MemberKey(const Member& member) {
-  const bool shared = member.identity.kind == ServerIdentity::Kind::kStream;
-  return shared ? member.address.ToString() : member.identity.id;
 }
 
 }  // namespace
@@ -342,7 +303,6 @@ class SourceFence::Guard {
 
   const SourceAddress& address() const { return address_; }
   const std::string& run_id() const { return address_.identity.id; }
-  std::string record_line() const { return RecordLine({address_.address, address_.identity}); }
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
@@ -417,6 +377,7 @@ class SourceFence::Guard {
   Status ReadClients() KIWI_REQUIRES(mu_) {
     KIWI_ASSIGN_OR_RETURN(const Value list, AskLocked({"CLIENT", "LIST"}));
     state_.clients.clear();
+    state_.has_other_import = false;
     sentinels_.clear();
     std::istringstream lines(list.text);
     std::optional<std::string> own_node;
@@ -427,7 +388,9 @@ class SourceFence::Guard {
       if (node != *own_node) break;
       const std::string name = NamedValue(line, ' ', "name");
       const std::string flags = NamedValue(line, ' ', "flags");
-      if (name == kImportClientName || flags.find_first_of("SM") != std::string::npos) continue;
+      if (IsOtherImport(line)) state_.has_other_import = true;
+      if (name.starts_with(kImportClientPrefix) || flags.find_first_of("SM") != std::string::npos)
+        continue;
       if (!IsSentinelConnection(name)) {
         state_.clients.push_back(NamedValue(line, ' ', "addr"));
         continue;
@@ -456,13 +419,9 @@ class SourceFence::Guard {
   std::thread thread_;
 };
 
-SourceFence::SourceFence(const SourceAddress& named, const Options& options, ImportReport* report)
-    : connect_(named.connect),
-      options_(options),
-      report_(report),
-      record_(kRecordPrefix + named.address.ToString(), report),
-      locks_(report),
-      sentinels_(named.connect, &record_, report) {}
+SourceFence::SourceFence(const client::ConnectOptions& login, const Options& options,
+                         ImportReport* report)
+    : options_(options), report_(report), sentinels_(login, report) {}
 
 SourceFence::~SourceFence() = default;
 
@@ -477,14 +436,6 @@ Status SourceFence::Survey(std::deque<SourceServer>& sources) {
     address.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
     KIWI_RETURN_IF_ERROR(AddGuard(address, /*streamed=*/true).status());
   }
-  Status status = Renew();
-  surveyed_ids_.clear();
-  for (const std::unique_ptr<Guard>& guard : guards_) surveyed_ids_.insert(guard->run_id());
-  return status;
-}
-
-Status SourceFence::IncludeCluster() {
-  options_.whole_cluster = true;
   return Renew();
 }
 
@@ -524,17 +475,16 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
                       (info.error ? " refuses INFO: " + info.text : " reports no run_id"));
   }
   if (std::ranges::count(guards_, run_id, &Guard::run_id) == 0) {
-    if (pause_ms_ == kCommitMs) record_.Add(RecordLine({process.address, process.identity}));
     guards_.push_back(std::make_unique<Guard>(this, process, info.text, streamed));
     if (guards_.back()->was_replica()) replica_ids_.insert(run_id);
   }
   return run_id;
 }
 
-// Returns the other servers that the guarded server lists. Also records the guarded server's own
+// Guards the other servers that the guarded server lists. Also records the guarded server's own
 // node ids in run_ids_, so that it is recognized even if other servers list it under a wrong
 // address.
-Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
+Status SourceFence::AddNeighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {
     KIWI_ASSIGN_OR_RETURN(const Value status, guard->Ask({"RAFT.STATUS"}));
@@ -548,34 +498,19 @@ Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
       if (node.myself) run_ids_[node.id] = guard->run_id();
       members.push_back(node.AsMember(guard->address().connect.tls != nullptr));
     }
-  } else if (!options_.is_kiwi) {
-    members = ListReplicas(guard->info());
   }
-  return members;
-}
-
-Status SourceFence::AddNeighbours(Guard* guard) {
-  KIWI_ASSIGN_OR_RETURN(const std::vector<Member> members, Neighbours(guard));
   Status first;
-  std::set<std::string> replicas;
   for (const Member& member : members) {
-    const std::string key = MemberKey(member);
-    if (!run_ids_.contains(key)) {
-      const Result<std::string> run_id =
-          AddGuard({member.address, guard->address().connect, member.identity}, /*streamed=*/false);
-      if (run_id.status().code() == StatusCode::kNetwork && !member.connected) {
-        report_->Warn(member.identity.ToString() +
-                      " is down and cannot be paused; do not start it again");
-        continue;
-      }
+    if (run_ids_.contains(member.identity.id)) continue;
+    const Result<std::string> run_id =
+        AddGuard({member.address, guard->address().connect, member.identity}, /*streamed=*/false);
+    if (run_id.ok()) {
+      run_ids_[member.identity.id] = *run_id;
+    } else if (run_id.status().code() == StatusCode::kNetwork && !member.connected) {
+      report_->Warn(member.identity.ToString() +
+                    " is down and cannot be paused; do not start it again");
+    } else {
       KeepFirstError(&first, run_id.status());
-      if (!run_id.ok()) continue;
-      run_ids_[key] = *run_id;
-    }
-    if (member.identity.kind == ServerIdentity::Kind::kStream &&
-        (run_ids_[key] == guard->run_id() || !replicas.insert(run_ids_[key]).second)) {
-      KeepFirstError(&first, {StatusCode::kMismatch, "a replica announces the address " + key +
-                                                         ", where another server answers"});
     }
   }
   return first;
@@ -586,12 +521,7 @@ Status SourceFence::Renew() {
   for (size_t begin = 0; begin < guards_.size();) {
     // Pause the known servers first, because discovering new ones is slower.
     const size_t end = guards_.size();
-    for (size_t i = begin; i < end; ++i) {
-      if (pause_ms_ != 0) {
-        KeepFirstError(&first, locks_.Lock(guards_[i]->run_id(), ServerLocks::Purpose::kPause));
-      }
-      KeepFirstError(&first, guards_[i]->Renew());
-    }
+    for (size_t i = begin; i < end; ++i) KeepFirstError(&first, guards_[i]->Renew());
     for (size_t i = begin; i < end; ++i) {
       if (guards_[i]->state().status.ok()) KeepFirstError(&first, AddNeighbours(guards_[i].get()));
     }
@@ -616,107 +546,29 @@ Status SourceFence::Check() {
   return CheckSentinels();
 }
 
-// The order of the steps ensures that Undo can recover if the process is killed at any point.
-// Failover is delayed first, so no Sentinel can replace a master during the 24-hour pause. Each
-// server is then recorded before its guard's thread can send that pause.
+// Failover is delayed first, so that no Sentinel can replace a master during the 24-hour pause even
+// if this process is killed in between.
 Status SourceFence::Commit() {
   KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(true));
-  for (const std::unique_ptr<Guard>& guard : guards_) record_.Add(guard->record_line());
   pause_ms_ = kCommitMs;
   return Renew();
 }
 
-void SourceFence::Release() { pause_ms_ = 0; }
-
-Status SourceFence::RecallLine(const std::string& line) {
-  std::string text;
-  std::string id;
-  std::string master_name;
-  std::istringstream(line) >> text >> id >> master_name;
-  KIWI_ASSIGN_OR_RETURN(const Address address, ParseAddress(text));
-  if (!master_name.empty()) {
-    sentinels_.Add({address, {ServerIdentity::Kind::kSentinel, id}}, master_name);
-    return {};
-  }
-  const Result<std::string> run_id =
-      AddGuard({address, connect_, {ServerIdentity::Kind::kProcess, id}}, /*streamed=*/false);
-  // A server that has stopped or restarted is no longer paused, so there is nothing to undo.
-  if (run_id.status().code() == StatusCode::kMismatch || NobodyListens(address)) {
-    report_->Warn(text + " has stopped or restarted since the cutover");
-    record_.Erase(line);
-    return {};
-  }
-  return run_id.status();
-}
-
-Status SourceFence::Recall() {
-  Status first;
-  for (const std::string& line : std::set(record_.lines()))
-    KeepFirstError(&first, RecallLine(line));
-  return first;
-}
-
-// Returns true if the guarded server may be outside the surveyed replication tree. Without cluster
-// mode, a cutover records only one tree, so a recorded server can be outside it only after a
-// promotion.
-bool SourceFence::IsOutsider(const Guard& guard) const {
-  if (surveyed_ids_.contains(guard.run_id())) return false;
-  const std::string info = guard.info();
-  return InfoField(info, "cluster_enabled") == "1" ||
-         (InfoField(info, "kiwi_version").empty() && InfoField(info, "role") != "slave");
-}
-
-bool SourceFence::HasOutsiders() const {
-  return std::ranges::any_of(
-      guards_, [this](const std::unique_ptr<Guard>& guard) { return IsOutsider(*guard); });
-}
-
-void SourceFence::DropOutsiders() {
-  std::erase_if(guards_, [this](const std::unique_ptr<Guard>& guard) {
-    if (!IsOutsider(*guard)) return false;
-    report_->Warn("--only-this-node does not unpause " + guard->address().address.ToString());
-    return true;
-  });
-}
-
 Status SourceFence::Undo() {
-  Release();
-  for (const std::unique_ptr<Guard>& guard : guards_) {
-    KIWI_RETURN_IF_ERROR(locks_.Lock(guard->run_id(), ServerLocks::Purpose::kUnpause));
-  }
+  pause_ms_ = 0;
   Status first;
   Status masters;
   for (const std::unique_ptr<Guard>& guard : guards_) {
     const Status unpaused = guard->Ask({"CLIENT", "UNPAUSE"}).status();
     KeepFirstError(guard->is_replica() ? &first : &masters, unpaused);
-    if (unpaused.ok()) Forget(&record_, guard->run_id());
   }
   // The Sentinels would replace a master that is still paused, so leave their failover delayed.
   KIWI_RETURN_IF_ERROR(masters);
-  if (!guards_.empty()) {  // Sentinels can announce themselves only after the unpause.
-    const Guard& master = *guards_.front();
-    KeepFirstError(&first, sentinels_.Find(master.address(), master.sentinels().size()));
-  }
+  // Sentinels can announce themselves only after the unpause.
+  const Guard& master = *guards_.front();
+  KeepFirstError(&first, sentinels_.Find(master.address(), master.sentinels().size()));
   KeepFirstError(&first, sentinels_.DelayFailover(false));
-  if (!first.ok() || std::ranges::none_of(record_.lines(), IsSentinelLine)) return first;
-  return {StatusCode::kNetwork, "cannot reach the Sentinels that " + record_.path() + " lists"};
-}
-
-// The state file may be out of date. With Sentinels, ignore it: Check has passed, and would have
-// failed if a Sentinel still had the failover delay of an earlier Commit.
-bool SourceFence::HasEarlierCommit() const {
-  return sentinels_.empty() &&
-         std::ranges::any_of(guards_, [this](const std::unique_ptr<Guard>& guard) {
-           return record_.lines().contains(guard->record_line());
-         });
-}
-
-std::set<std::string> SourceFence::Names() const {
-  std::set<std::string> names;
-  for (const std::unique_ptr<Guard>& guard : guards_) {
-    names.insert({guard->address().address.ToString(), guard->run_id()});
-  }
-  return names;
+  return first;
 }
 
 std::vector<SourceFence::ServerState> SourceFence::States() const {

@@ -1,18 +1,14 @@
 // Stops all servers of an import's source from taking writes (docs/decisions/086).
 //
-// CLIENT PAUSE may affect only one server, so the fence finds every server that takes writes or
-// could be promoted: the members of Kiwi, the nodes of a Redis Cluster, and replicas. The fence has
-// two stages.
+// CLIENT PAUSE may affect only one server, so the fence covers every server that takes writes or
+// could be promoted. It finds the members of Kiwi and the nodes of a Redis Cluster itself, and gets
+// the replicas from the ReplicaTracker. The fence has two stages.
 //
 // - Hold pauses the servers that take writes for a few seconds, and a thread keeps renewing that
 //   pause. The fence never lifts this pause, but lets it expire. An error, a signal and kill -9
 //   therefore have the same effect, and a longer pause set by somebody else stays in force.
 // - Commit tells the Sentinels to wait 24 hours before a failover, and then pauses all servers for
 //   24 hours.
-//
-// Commit records each server and Sentinel in a local file before it changes them, and Undo erases
-// it from all such files. This lets Recall find paused servers that the master no longer lists, and
-// notice when it cannot reach one of them.
 #pragma once
 
 #include <atomic>
@@ -32,20 +28,17 @@
 
 namespace kiwi::ctl {
 
-// The Sentinels that watch the source. KIWI_IMPORT_SENTINEL_AUTH holds their password, and they use
-// TLS if the source does. Until Find has found some, the other methods do nothing. Not thread-safe.
+// The Sentinels that watch the source. Until Find has found some, the other methods do nothing. Not
+// thread-safe.
 class Sentinels {
  public:
-  // `record` is the file that lists the Sentinels changed by DelayFailover.
-  Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report);
+  Sentinels(const client::ConnectOptions& source_login, ImportReport* report)
+      : connect_(SentinelLogin(source_login)), report_(report) {}
 
   // Discovers Sentinels from their hello messages on `master`, until `count` are known. Each
   // Sentinel publishes one every two seconds, unless the master is paused. Fails if a discovered
   // Sentinel is unreachable.
   Status Find(const SourceAddress& master, size_t count);
-  // Adds a Sentinel that monitors the master as `master_name`. Ignores duplicates.
-  void Add(const Member& member, const std::string& master_name);
-  bool empty() const { return sentinels_.empty(); }
   // Fails if a Sentinel reports a master whose run id is not `run_id`, has started a failover, or
   // would start one during a pause. Warns about replicas whose run id is not in `fenced`. If
   // `delayed` is true, also fails if a reachable Sentinel lacks the 24-hour delay that
@@ -53,8 +46,8 @@ class Sentinels {
   Status Check(const std::string& run_id, const std::set<std::string>& fenced, bool delayed);
   // Adds 24 hours to each Sentinel's down-after-milliseconds if `delay` is true, and otherwise
   // removes that addition. This is idempotent, and a later run can undo it without knowing the old
-  // value. Before it removes the delay, it waits until the Sentinel sees a healthy master or the
-  // master has stopped, and returns kUnavailable if neither happens within 15 seconds.
+  // value. Before it removes the delay, it waits until the Sentinel sees a healthy master, and
+  // returns kUnavailable if that takes more than 15 seconds.
   Status DelayFailover(bool delay);
 
  private:
@@ -68,6 +61,8 @@ class Sentinels {
   using Visitor =
       std::function<Status(const Sentinel&, client::Client*, const client::Value& master)>;
 
+  // Adds a Sentinel that monitors the master as `master_name`. Ignores duplicates.
+  void Add(const Member& member, const std::string& master_name);
   size_t CountProcesses() const;
   void NoteHello(const std::string& hello);
   // Adds the other Sentinels that `sentinel` knows, and any other names under which it monitors the
@@ -80,8 +75,7 @@ class Sentinels {
   // first one.
   Status VisitAll(const Visitor& visit);
 
-  client::ConnectOptions connect_;
-  StateFile* const record_;
+  const client::ConnectOptions connect_;
   ImportReport* const report_;
   std::deque<Sentinel> sentinels_;
 };
@@ -104,14 +98,13 @@ class SourceFence {
     // kMismatch means that a different process, which is not paused, now answers at the address.
     Status status = {};
     std::vector<std::string> clients = {};  // The addresses of applications that are connected.
+    bool has_other_import = false;
     // The number of writes that the server has taken since Commit. Counted only for servers that
     // the import does not read from.
     uint64_t changes = 0;
   };
 
-  // `named` is the source server given on the command line. The paused servers are recorded in a
-  // file whose name is derived from its address.
-  SourceFence(const SourceAddress& named, const Options& options, ImportReport* report);
+  SourceFence(const client::ConnectOptions& login, const Options& options, ImportReport* report);
   ~SourceFence();
 
   // Discovers all servers to be fenced, starting from `sources`, and checks that each can be
@@ -134,32 +127,10 @@ class SourceFence {
   // Delays the Sentinels' failover by 24 hours, and pauses writes for the same time. After an
   // error, call Undo.
   Status Commit();
-  // Stops renewing the pause that Hold started, so that it expires.
-  void Release();
-
-  // Extends a Survey of one shard to all nodes of its cluster.
-  Status IncludeCluster();
-  // Adds the servers and Sentinels that an earlier Commit has recorded in the local state file.
-  // Continues after an error, and returns the first one.
-  Status Recall();
-  // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed
-  // replication tree.
-  bool HasOutsiders() const;
-  // Removes the servers that may be outside the surveyed replication tree, so that Undo does not
-  // unpause them. Prints a warning for each.
-  void DropOutsiders();
   // Reverts Commit on all known servers and Sentinels, even if an earlier run made that Commit.
-  // Continues after an error, and returns the first one. Returns kBusy, and changes nothing, if
-  // another running import by the same OS user is keeping one of the servers paused.
+  // Continues after an error, and returns the first one. Requires that States() is not empty.
   Status Undo();
 
-  // Returns true if a Commit on this machine has not been undone.
-  bool recorded() const { return !record_.lines().empty(); }
-  // Returns true if an earlier Commit on this machine may still keep one of the known servers
-  // paused. Call this after Check.
-  bool HasEarlierCommit() const;
-  // Returns the addresses and run ids of all known servers.
-  std::set<std::string> Names() const;
   std::vector<ServerState> States() const;
 
  private:
@@ -168,24 +139,14 @@ class SourceFence {
   // Creates a Guard, which keeps the server paused, unless the server already has one. Returns the
   // server's run_id.
   Result<std::string> AddGuard(const SourceAddress& address, bool streamed);
-  Result<std::vector<Member>> Neighbours(Guard* guard);
   Status AddNeighbours(Guard* guard);
   Status CheckSentinels();
-  // Adds the server or Sentinel named by one line of the state file.
-  Status RecallLine(const std::string& line);
-  bool IsOutsider(const Guard& guard) const;
 
-  const client::ConnectOptions connect_;
-  Options options_;
+  const Options options_;
   ImportReport* const report_;
-  StateFile record_;
-  // Declared before guards_, so that the locks are held until the guards stop renewing their
-  // pauses.
-  ServerLocks locks_;
   std::atomic<int64_t> pause_ms_{0};
   std::vector<std::unique_ptr<Guard>> guards_;  // The first one guards the import's first source.
-  std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by MemberKey.
-  std::set<std::string> surveyed_ids_;  // The run_id of each server that the last Survey found.
+  std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by its id.
   // The run_id of each server that was ever guarded as a replica.
   std::set<std::string> replica_ids_;
   Sentinels sentinels_;

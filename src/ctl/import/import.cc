@@ -1,7 +1,6 @@
 #include "ctl/import/import.h"
 
 #include <algorithm>
-#include <atomic>
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
@@ -22,7 +21,6 @@
 #include "ctl/import/report.h"
 #include "ctl/import/server_import.h"
 #include "ctl/import/target.h"
-#include "ctl/import/user_copier.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/file_reader.h"
 #include "storage/fs/filesystem.h"
@@ -208,13 +206,14 @@ class FileImport {
     }
     for (const std::string& file : files) KIWI_RETURN_IF_ERROR(Survey(file).WithContext(file));
     KIWI_RETURN_IF_ERROR(target_->Connect(""));
-    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated({}));
+    target_->PlanMemory(needs_);
     KIWI_RETURN_IF_ERROR(CheckCommands());
     if (!options_.keep_going && report_->missing() > 0) return report_->StopUnlessKeepGoing();
-    needs_.source = storage::AbsolutePath(options_.source);
     KIWI_RETURN_IF_ERROR(target_->Check(needs_));
+    if (options_.dry_run) return {};
     for (const std::string& file : files) KIWI_RETURN_IF_ERROR(Load(file).WithContext(file));
-    return BeginOnce();
+    KIWI_RETURN_IF_ERROR(BeginOnce());
+    return target_->End(/*migrated=*/false);
   }
 
  private:
@@ -240,6 +239,7 @@ class FileImport {
     if (entry.kind != rdb::FileEntry::Kind::kKey) return {};
     needs_.databases.insert(entry.db);
     ++needs_.keys;
+    needs_.memory_bytes += entry.key.size() + entry.value.size();
     return {};
   }
 
@@ -254,7 +254,6 @@ class FileImport {
   }
 
   Status CheckCommands() {
-    if (!command_names_.empty()) KIWI_RETURN_IF_ERROR(CheckEmpty());
     if (options_.keep_going) return {};
     for (const std::string& name : command_names_) {
       KIWI_ASSIGN_OR_RETURN(const Value info,
@@ -264,15 +263,6 @@ class FileImport {
       }
     }
     return {};
-  }
-
-  // Fails if Kiwi already has keys, because replayed commands such as INCR, RPUSH or FLUSHALL would
-  // damage them.
-  Status CheckEmpty() const {
-    if (target_->starts_empty()) return {};
-    return {StatusCode::kInvalidArgument,
-            "Kiwi already has keys, which the commands of an AOF would change. Use --flush, or "
-            "import the AOF into an empty server and then import that server"};
   }
 
   // Begins the import on the first call. Called lazily, so that --flush deletes nothing until there
@@ -285,7 +275,6 @@ class FileImport {
       return target_->Add(std::move(entry));
     };
     const auto on_command = [this](Command command) {
-      if (target_->replayer().commands() == 0) KIWI_RETURN_IF_ERROR(CheckEmpty());
       KIWI_RETURN_IF_ERROR(BeginOnce());
       return target_->Add(std::move(command));
     };
@@ -294,7 +283,6 @@ class FileImport {
     // If the file is damaged, the data before the damage are still imported.
     if (whole.ok() || whole.status().code() == StatusCode::kCorruption) {
       KIWI_RETURN_IF_ERROR(target_->Flush());
-      KIWI_RETURN_IF_ERROR(target_->libraries().Copy());
     }
     KIWI_RETURN_IF_ERROR(whole.status());
     if (!*whole || target_->replayer().in_transaction()) {
@@ -334,41 +322,42 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
                  Clock* clock) {
   if (options.finish) {
     KIWI_RETURN_IF_ERROR(target->Connect(""));
-    KIWI_RETURN_IF_ERROR(target->ReleaseTimes());
-    ReportPendingUsers(OpenUserRecord(target->cluster_id(), report), report);
-    return {};
+    return target->EndAbandoned();
   }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
   // Treat a nonexistent path that looks like a URL as a URL. Otherwise the error for a mistyped URL
   // would print its password as part of the path.
   if (options.source.find_first_of(":@") != std::string::npos && !storage::Exists(options.source)) {
-    KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
+    KIWI_ASSIGN_OR_RETURN(SourceAddress address,
                           ParseSource(options.source, options.source_connect));
+    KIWI_ASSIGN_OR_RETURN(address, FindMasterOfSentinel(address, options.master_name));
     return ImportServer(options, address, &import_signals, target, report, clock);
   }
   if (options.forwards_changes() || options.unpause) {
     return {StatusCode::kInvalidArgument,
             "--follow, --cutover and --unpause need a running server, redis://host:port"};
   }
-  const Status status = FileImport(options, target, report).Run();
-  const Status ended = target->End();
-  if (status.ok() && ended.ok()) target->Finish();
-  return status.ok() ? ended : status;
+  return FileImport(options, target, report).Run();
 }
 
 }  // namespace
 
 int Import(const ImportOptions& options, Clock* clock) {
   HandleImportSignals();
-  ImportReport report(options.keep_going);
+  ImportReport report(options.keep_going, options.dry_run);
   ImportTarget target(options, &import_signals.stop, &report, clock);
   const Status status = RunImport(options, &target, &report, clock);
   if (target.begun()) target.Summarize();
+  if (target.running()) {
+    PrintNote(
+        "Kiwi stays in import mode, and refuses writes. Repeat the import with --flush, or keep "
+        "what has arrived with kiwi-ctl import --finish");
+  }
   if (status.ok() && report.missing() > 0) return kExitFailed;
-  if (options.unpause) return ExitCode(status);
-  return ExitCode(status.WithContext(target.begun() || options.finish ? "the import is not complete"
-                                                                      : "Kiwi is unchanged"));
+  if (options.unpause || options.finish) return ExitCode(status);
+  return ExitCode(
+      status.WithContext(target.begun() ? "the import is not complete" : "Kiwi is unchanged"));
 }
 
 }  // namespace kiwi::ctl

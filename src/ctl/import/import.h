@@ -13,21 +13,20 @@ struct ImportOptions {
   ClusterClientOptions cluster;
   client::ConnectOptions source_connect;  // TLS settings for rediss://.
   std::string source;                     // A path, or a redis:// URL.
-  bool flush = false;                     // Deletes all keys in the target cluster first.
-  bool replace = false;                   // Overwrites existing keys and function libraries.
-  bool yes = false;                       // Lets flush and replace destroy keys without asking.
+  std::string master_name;                // Chooses the master if `source` is a Sentinel.
+  bool dry_run = false;                   // Only prints the plan.
+  bool flush = false;                     // Deletes the target's keys and function libraries first.
+  bool yes = false;                       // Lets flush destroy data without asking.
   bool keep_going = false;                // Skips data that the cluster refuses.
   bool follow = false;                    // Forwards changes until a signal arrives.
   bool until_stopped = false;             // Keeps following while the source is down.
-  bool cutover = false;         // Forwards changes, and leaves the source paused at the end.
-  bool no_watch = false;        // Ends a cutover without waiting for the clients to move.
-  bool unpause = false;         // Imports nothing, and undoes the pause of a cutover.
-  bool only_this_node = false;  // Skips the other masters of the source's cluster.
+  bool cutover = false;   // Forwards changes, and leaves the source paused at the end.
+  bool no_watch = false;  // Ends a cutover without waiting for the clients to move.
+  bool unpause = false;   // Imports nothing, and undoes the pause of a cutover.
+  bool finish = false;    // Imports nothing, and ends the import mode of an abandoned import.
   bool skip_users = false;
+  bool skip_settings = false;
   bool skip_compare = false;
-  // Imports nothing, and only restores the real expiry times that a killed import has left held
-  // (held_expiry.h).
-  bool finish = false;
 
   bool forwards_changes() const { return follow || cutover; }
 };

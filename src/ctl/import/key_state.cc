@@ -1,18 +1,20 @@
 #include "ctl/import/key_state.h"
 
 #include <algorithm>
+#include <array>
 #include <cstdlib>
 #include <optional>
 #include <tuple>
 #include <utility>
 
 #include "base/coding.h"
-#include "base/hash.h"
 #include "base/numbers.h"
+#include "commands/keys/dump.h"
 #include "commands/types/hll.h"
-#include "ctl/import/held_expiry.h"
+#include "keyspace/keyspace.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/format/value_parser.h"
 #include "keyspace/rdb/values/decoder.h"
 #include "keyspace/rdb/values/encoder.h"
 
@@ -20,6 +22,28 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr int64_t kExpiresSoonMs = 5000;
+
+// The types that Kiwi can import, by the name that TYPE gives them.
+struct KnownType {
+  std::string_view name;
+  const char* length;  // The command that returns a value's length in constant time.
+  const char* read;    // The command that reads a whole value, followed by `read_args`.
+  std::array<const char*, 3> read_args = {};
+};
+constexpr KnownType kKnownTypes[] = {
+    {"string", "STRLEN", "GET"},
+    {"bitmap", "STRLEN", "GET"},  // Kvrocks
+    {"list", "LLEN", "LRANGE", {"0", "-1"}},
+    {"set", "SCARD", "SMEMBERS"},
+    {"zset", "ZCARD", "ZRANGE", {"0", "-1", "WITHSCORES"}},
+    {"hash", "HLEN", "HGETALL"},
+    {"stream", "XLEN", "XRANGE", {"-", "+"}},
+};
+
+const KnownType* FindKnownType(std::string_view name) {
+  const KnownType* const found = std::ranges::find(kKnownTypes, name, &KnownType::name);
+  return found == std::end(kKnownTypes) ? nullptr : found;
+}
 
 bool DecodePayload(std::string_view payload, rdb::DecodedValue* value) {
   const std::optional<std::string_view> body = rdb::OpenPayload(payload);
@@ -90,7 +114,7 @@ void AddStream(const keyspace::Stream& stream, bool omit_deleted_pending,
 void AddHash(rdb::DecodedValue* value, int64_t soon_ms, Contents* contents) {
   std::vector<std::tuple<std::string, std::string, int64_t>> fields;
   for (size_t i = 0; i < value->fields.size(); ++i) {
-    const int64_t at_ms = ReleasedTime(FieldExpiry(*value, i));
+    const int64_t at_ms = FieldExpiry(*value, i);
     if (at_ms != 0 && at_ms <= soon_ms) continue;
     fields.emplace_back(std::move(value->fields[i].first), std::move(value->fields[i].second),
                         at_ms);
@@ -170,41 +194,15 @@ bool IsUnusableDump(const client::Value& reply) {
   return !reply.text.empty() && !DecodePayload(reply.text, &value);
 }
 
-bool IsEmptyHashDump(std::string_view payload) {
-  constexpr size_t kTrailerBytes = 10;  // The version and the checksum.
-  return payload.size() > kTrailerBytes &&
-         IsEmptyHash(payload.substr(0, payload.size() - kTrailerBytes));
-}
-
 // Returns the command that reads a whole value of this TYPE, or an empty command if there is none.
-// The type "bitmap" comes from Kvrocks.
 Command WholeValueRead(const std::string& type, const std::string& key) {
-  if (type == "string" || type == "bitmap") return {"GET", key};
-  if (type == "list") return {"LRANGE", key, "0", "-1"};
-  if (type == "set") return {"SMEMBERS", key};
-  if (type == "zset") return {"ZRANGE", key, "0", "-1", "WITHSCORES"};
-  if (type == "hash") return {"HGETALL", key};
-  if (type == "stream") return {"XRANGE", key, "-", "+"};
-  return {};
-}
-
-// Repeats PTTL, up to five times, if the reply was so slow that the remaining TTLs cannot be
-// converted accurately to Unix times. `replies` has the same number of replies for each key, and
-// the first of them is the reply to PTTL. `asked_ms` is the Unix time at which they were requested.
-Status RefreshDurations(Queryable* server, uint64_t db, const std::vector<std::string>& keys,
-                        Clock* clock, int64_t asked_ms, Replies* replies) {
-  constexpr int kAttempts = 5;
-  for (int i = 0; i < kAttempts && clock->WallMs() - asked_ms > kExpiryToleranceMs / 4; ++i) {
-    std::vector<Command> commands;
-    commands.reserve(keys.size());
-    for (const std::string& key : keys) commands.push_back({"PTTL", key});
-    asked_ms = clock->WallMs();
-    KIWI_ASSIGN_OR_RETURN(Replies durations, server->AskAll(db, commands));
-    for (size_t n = 0; n < keys.size(); ++n) {
-      (*replies)[n * (replies->size() / keys.size())] = std::move(durations[n]);
-    }
+  const KnownType* const known = FindKnownType(type);
+  if (known == nullptr) return {};
+  Command command = {known->read, key};
+  for (const char* const arg : known->read_args) {
+    if (arg != nullptr) command.emplace_back(arg);
   }
-  return {};
+  return command;
 }
 
 // Returns 0-0 for a malformed id.
@@ -389,10 +387,71 @@ class PlainReader {
 
 }  // namespace
 
-bool IsEmptyHash(std::string_view body) {
-  using std::string_view_literals::operator""sv;
-  // The type, a length of 11, and a ziplist without entries.
-  return body == "\x0d\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"sv;
+Result<std::set<uint64_t>> ListDatabases(Queryable* server) {
+  KIWI_ASSIGN_OR_RETURN(const client::Value info, server->Ask(0, {"INFO", "keyspace"}));
+  if (info.error) return ReadRefused({"INFO"}, info);
+  std::set<uint64_t> databases = {0};
+  for (const auto& [db, keys] : KeysByDatabase(info.text)) databases.insert(db);
+  return databases;
+}
+
+Result<uint64_t> CountKeys(Queryable* cluster) {
+  uint64_t sum = 0;
+  KIWI_RETURN_IF_ERROR(cluster->ForEachPart([&sum](Queryable* part) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const client::Value info, part->Ask(0, {"INFO", "keyspace"}));
+    for (const auto& [db, keys] : KeysByDatabase(info.text)) sum += keys;
+    return info.error ? ReadRefused({"INFO"}, info) : Status();
+  }));
+  return sum;
+}
+
+Status ScanAllKeys(Queryable* cluster, PageVisitor visit) {
+  return cluster->ForEachPart([visit](Queryable* part) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const std::set<uint64_t> databases, ListDatabases(part));
+    for (const uint64_t db : databases) {
+      KIWI_RETURN_IF_ERROR(part->Scan(db, [&](const Keys& keys) { return visit(db, keys); }));
+    }
+    return {};
+  });
+}
+
+Result<Replies> AskForEachKey(Queryable* server, uint64_t db, const Command& command,
+                              const Keys& keys) {
+  std::vector<Command> questions(keys.size(), command);
+  for (size_t i = 0; i < keys.size(); ++i) questions[i].push_back(keys[i]);
+  return server->AskAll(db, questions);
+}
+
+Result<Keys> MissingKeys(Queryable* server, uint64_t db, const Keys& keys) {
+  KIWI_ASSIGN_OR_RETURN(const Replies exists, AskForEachKey(server, db, {"EXISTS"}, keys));
+  Keys missing;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    if (IsError(exists[i], {"MOVED"})) continue;
+    if (exists[i].error) return ReadRefused({"EXISTS"}, exists[i]);
+    if (exists[i].number() == 0) missing.push_back(keys[i]);
+  }
+  return missing;
+}
+
+Status ForEachPage(const std::set<DbKey>& keys, PageVisitor visit) {
+  constexpr size_t kPageKeys = 500;
+  for (auto at = keys.begin(); at != keys.end();) {
+    const uint64_t db = at->first;
+    Keys page;
+    for (; at != keys.end() && at->first == db && page.size() < kPageKeys; ++at) {
+      page.push_back(at->second);
+    }
+    KIWI_RETURN_IF_ERROR(visit(db, page));
+  }
+  return {};
+}
+
+bool IsKnownType(std::string_view type) { return FindKnownType(type) != nullptr; }
+
+bool ChangesSilently(std::string_view payload) {
+  rdb::TypeCode code{};
+  const rdb::Layout* const layout = GetFixed(&payload, &code) ? rdb::FindLayout(code) : nullptr;
+  return layout != nullptr && layout->kind == rdb::ValueKind::kStream;
 }
 
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
@@ -404,11 +463,7 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
     commands.push_back({options.durations ? "PTTL" : "PEXPIRETIME", key});
     if (options.dump) commands.push_back({"DUMP", key});
   }
-  const int64_t asked_ms = options.durations ? options.clock->WallMs() : 0;
   KIWI_ASSIGN_OR_RETURN(Replies replies, server->AskAll(db, commands));
-  if (options.durations) {
-    KIWI_RETURN_IF_ERROR(RefreshDurations(server, db, keys, options.clock, asked_ms, &replies));
-  }
   const int64_t now_ms = options.clock != nullptr ? options.clock->WallMs() : 0;
   std::vector<KeyState> states(keys.size());
   std::vector<KeyToRead> without_dump;
@@ -419,12 +474,12 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
     if (time == kNoSuchKey) continue;
     const int64_t base_ms =
         options.durations ? std::min(now_ms, INT64_MAX - std::max<int64_t>(time, 0)) : 0;
-    states[i].expires_at_ms = time < 0 ? 0 : ReleasedTime(base_ms + time);
+    states[i].expires_at_ms = time < 0 ? 0 : base_ms + time;
     if (!options.dump || (options.plain_reads && IsUnusableDump(replies[at + 1]))) {
       without_dump.push_back({&keys[i], &states[i]});
     } else if (replies[at + 1].error) {
       return ReadRefused(commands[at + 1], replies[at + 1]);
-    } else if (!IsEmptyHashDump(replies[at + 1].text)) {
+    } else {
       states[i].payload = std::move(replies[at + 1].text);
     }
   }
@@ -433,6 +488,20 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
     if (state.payload.empty()) state.expires_at_ms = 0;
   }
   return states;
+}
+
+Result<KeyState> ReadOutline(Queryable* server, uint64_t db, const std::string& key, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(const client::Value type, server->Ask(db, {"TYPE", key}));
+  if (type.error) return ReadRefused({"TYPE"}, type);
+  if (type.text == "none") return KeyState();
+  const KnownType* const known = FindKnownType(type.text);
+  KIWI_ASSIGN_OR_RETURN(
+      const Replies replies,
+      server->AskAll(db, {{known != nullptr ? known->length : "EXISTS", key}, {"PTTL", key}}));
+  const int64_t now_ms = clock->WallMs();
+  const int64_t ttl_ms = std::min(replies[1].number(), INT64_MAX - now_ms);
+  return KeyState{.payload = rdb::SealPayload(rdb::EncodeString(type.text + " " + replies[0].text)),
+                  .expires_at_ms = ttl_ms < 0 ? 0 : now_ms + ttl_ms};
 }
 
 std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
@@ -448,33 +517,24 @@ std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now
   return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
 }
 
-KeyDigest DigestOf(const KeyState& key) {
-  const std::optional<Contents> contents = ContentsOf(key, {});
-  if (!contents) return {.value = Checksum64(key.payload)};
-  if (contents->parts.empty()) return {};
-  KeyDigest digest{.value = static_cast<uint64_t>(contents->type)};
-  for (const std::string& part : contents->parts) digest.value = Hash64(part, digest.value);
-  std::string times;
-  for (const int64_t at_ms : contents->field_expiries_ms) PutFixed(&times, at_ms);
-  digest.field_expiries = Checksum64(times);
-  return digest;
-}
-
-bool HasExpiringFields(std::string_view payload) {
-  rdb::TypeCode code{};
-  GetFixed(&payload, &code);
-  return code == rdb::TypeCode::kHashValkeyExpiry || code == rdb::TypeCode::kHashExpiry ||
-         code == rdb::TypeCode::kHashListpackExpiry;
-}
-
-void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload) {
-  rdb::DecodedValue hash;
-  if (!HasExpiringFields(*payload) || !DecodePayload(*payload, &hash)) return;
-  for (size_t i = 0; i < hash.field_expiries.size(); ++i) {
-    if (const int64_t at_ms = FieldExpiry(hash, i); at_ms != 0)
-      hash.field_expiries[i] = convert(at_ms);
+std::vector<std::string> SplitIntoPieces(std::string body) {
+  keyspace::Keyspace scratch(keyspace::KeyspaceOptions{});
+  commands::HeldPieces split;
+  {
+    rdb::DecodedValue value;
+    if (!rdb::DecodeValue(std::exchange(body, {}), &value)) return {};
+    const keyspace::StripeLock lock(scratch, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
+    keyspace::Db db(scratch, 0, {.now_ms = -1});  // No hash field has expired at this time.
+    commands::RestoreValue(db, "", value, keyspace::kNoExpiry, {});
+    split = commands::HoldForDumpInPieces(db, *db.FindNoTouch(""));
   }
-  *payload = rdb::SealPayload(EncodeHash(hash));
+  std::vector<std::string> pieces;
+  split([&pieces](std::string piece, size_t /*memory_bytes*/) {
+    pieces.push_back(rdb::SealPayload(std::move(piece)));
+    return true;
+  });
+  return pieces;
 }
 
 }  // namespace kiwi::ctl

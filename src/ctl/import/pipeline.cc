@@ -246,7 +246,6 @@ Status Pipeline::Settle(Pending pending) {
   }
   if (!repeatable_ && HasOvertaken(pending.request)) return OutcomeUnknown(retry_error_);
   failing_since_ns_ = 0;
-  position_ = pending.request.position;
   return options_.on_answer(pending.request, error);
 }
 
@@ -275,6 +274,8 @@ Status Pipeline::Recover(const Status& why) {
       ClusterClient(options_.cluster, clock_).ConnectToLeader();
   if (!client.ok()) return Unavailable(client.status());
   client_ = std::move(*client);
+  // If the connection has broken, the next request finds out.
+  if (!options_.greeting.empty()) (void)client_->Commands(options_.greeting);
   recovered_ns_ = clock_->MonotonicNs();
   std::vector<Request> requests = std::exchange(retries_, {});
   for (Pending& pending : requests_) {
@@ -287,6 +288,13 @@ Status Pipeline::Recover(const Status& why) {
   if (options_.reroute) options_.reroute(client_.get(), &requests);
   for (Request& request : requests) Push(std::move(request));
   return {};
+}
+
+Pipeline::Request RequestOf(uint64_t db, std::string_view key,
+                            const std::vector<std::string_view>& command) {
+  Pipeline::Request request{.db = db, .db_after = db, .slot = KeySlot(key)};
+  AppendCommand(command, &request.bytes);
+  return request;
 }
 
 // --- ShardedPipeline ---
@@ -408,42 +416,10 @@ Result<Replies> ShardedPipeline::AskAll(uint64_t db, const std::vector<Command>&
   }
 }
 
-bool ShardedPipeline::Ownership::complete() const {
-  shards::SlotSet all;
-  for (const auto& [id, owned] : slots) all = all | owned;
-  return all == shards::SlotSet::All();
-}
-
-Result<ShardedPipeline::Ownership> ShardedPipeline::ReadOwnership() {
-  Ownership ownership;
-  for (const auto& [id, pipeline] : pipelines_) {
-    KIWI_ASSIGN_OR_RETURN(const Topology topology, Parse(pipeline->Ask(0, {"SHARD", "STATUS"})));
-    AddPipelines(topology);  // New shards have higher ids, so this loop reaches them.
-    ownership.versions += topology.version;
-    if (const Shard* const own = topology.Find(id); own != nullptr)
-      ownership.slots[id] = own->slots;
-  }
-  return ownership;
-}
-
 Status ShardedPipeline::ForEachPart(const PartVisitor& visit) {
-  if (!sharded()) return visit(this);
-  constexpr int kRoundsMin = 3;
   KIWI_RETURN_IF_ERROR(Flush());
-  const int64_t deadline_ns = clock_->MonotonicNs() + options_.cluster.timeout_ms * 1'000'000;
-  for (int round = 0; round < kRoundsMin || clock_->MonotonicNs() < deadline_ns; ++round) {
-    KIWI_ASSIGN_OR_RETURN(const Ownership before, ReadOwnership());
-    if (!before.complete()) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(100));
-      continue;
-    }
-    for (const auto& [id, pipeline] : pipelines_) KIWI_RETURN_IF_ERROR(visit(pipeline.get()));
-    KIWI_ASSIGN_OR_RETURN(const Ownership after, ReadOwnership());
-    if (before == after) return {};
-  }
-  return {StatusCode::kUnavailable,
-          "the slots of Kiwi keep migrating, or some have no owner; see kiwi-ctl status, and turn "
-          "the balancer off"};
+  for (const auto& [id, pipeline] : pipelines_) KIWI_RETURN_IF_ERROR(visit(pipeline.get()));
+  return {};
 }
 
 }  // namespace kiwi::ctl

@@ -42,11 +42,9 @@ class Pipeline final : public Queryable {
     std::string bytes;
     int commands = 1;
     uint64_t db = 0;
-    uint64_t db_after = 0;          // The database that is selected after the commands have run.
-    int slot = kWithoutSlot;        // Needed only with shards.
-    bool is_key = false;            // A RESTORE from KeyLoader.
-    uint64_t position = 0;          // Chosen by the caller; see position().
-    std::vector<uint64_t> key_ids;  // Journal ids of the affected keys.
+    uint64_t db_after = 0;    // The database that is selected after the commands have run.
+    int slot = kWithoutSlot;  // Needed only with shards.
+    bool is_key = false;      // A RESTORE of the initial copy.
   };
   struct Options {
     ClusterClientOptions cluster;
@@ -55,6 +53,8 @@ class Pipeline final : public Queryable {
     std::function<Status(const Request&, const std::string& error)> on_answer;
     // Called about once a second while the pipeline sends or waits.
     std::function<void()> on_second;
+    // Sent first on each connection. Their replies are ignored.
+    std::vector<Command> greeting = {};
     // Set only if the cluster has shards. Called after each connect with the unanswered requests,
     // in order. Removes the requests whose slots now belong to another shard.
     std::function<void(Client* leader, std::vector<Request>*)> reroute = nullptr;
@@ -95,8 +95,6 @@ class Pipeline final : public Queryable {
 
   bool full() const { return requests_.size() >= kRequestsMax || bytes_ >= kBytesMax; }
   bool idle() const { return requests_.empty() && retries_.empty(); }
-  // Returns the position of the last answered request.
-  uint64_t position() const { return position_; }
 
  private:
   static constexpr size_t kRequestsMax = 10'000;
@@ -136,8 +134,11 @@ class Pipeline final : public Queryable {
   int64_t failing_since_ns_ = 0;  // 0 if the last request succeeded.
   int64_t recovered_ns_ = 0;
   int64_t second_ns_ = 0;
-  uint64_t position_ = 0;
 };
+
+// Returns the request for a command on one key.
+Pipeline::Request RequestOf(uint64_t db, std::string_view key,
+                            const std::vector<std::string_view>& command);
 
 // Routes requests by slot to one Pipeline for each shard. Methods without a comment apply the
 // Pipeline method of the same name to all shards. Commands without keys go to the first shard.
@@ -154,6 +155,7 @@ class ShardedPipeline final : public Queryable {
   bool sharded() const { return !owners_.empty(); }
 
   void SetRepeatable(bool repeatable);
+  bool repeatable() const { return repeatable_; }
   void SetPassword(const std::string& password);
   Status CheckDatabase(uint64_t db) { return first().CheckDatabase(db); }
   // Queues a request, and blocks while any pipeline is full.
@@ -162,27 +164,13 @@ class ShardedPipeline final : public Queryable {
   Status Flush();
   void Abandon();
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Calls `visit` for each shard. Repeats all visits if slots have migrated meanwhile, because
-  // their keys may have been missed.
+  // Calls `visit` for each shard. The keys of a slot that migrates meanwhile may be missed.
   Status ForEachPart(const PartVisitor& visit) override;
 
   bool full() const;
   bool idle() const;
-  // Returns Pipeline::position(). Meaningless with shards, because replies from different shards
-  // arrive in any order.
-  uint64_t position() const { return first().position(); }
 
  private:
-  // The slots that each shard reports as its own.
-  struct Ownership {
-    std::map<shards::ShardId, shards::SlotSet> slots;
-    // Sum of the shard directory versions. Increases even if slots migrate away and back again.
-    int64_t versions = 0;
-
-    bool complete() const;
-    bool operator==(const Ownership&) const = default;
-  };
-
   Pipeline& first() const { return *pipelines_.begin()->second; }
   Pipeline& PipelineOf(int slot) const;
   Result<Topology> Parse(const Result<Value>& status) const;
@@ -190,7 +178,6 @@ class ShardedPipeline final : public Queryable {
   // Asks the leader of `shard` for the current slot owners, and moves each request whose slot has
   // migrated to the new owner's pipeline.
   void Reroute(shards::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
-  Result<Ownership> ReadOwnership();
 
   Pipeline::Options options_;
   Clock* const clock_;

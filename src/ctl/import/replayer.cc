@@ -13,9 +13,7 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"
-#include "ctl/import/held_expiry.h"
 #include "ctl/import/pipeline.h"
-#include "ctl/import/report.h"
 
 namespace kiwi::ctl {
 
@@ -188,14 +186,23 @@ bool FramesCommands(const std::string& name) {
   return EqualsLower(name, "multi") || EqualsLower(name, "exec") || EqualsLower(name, "select");
 }
 
-void AddKeyIds(commands::Args args, std::vector<uint64_t>* ids) {
+void NoteChangedKeys(uint64_t db, commands::Args args, ChangedKeys* changed) {
   using commands::CommandTable;
+  if (changed->all) return;
   const commands::Command* const command = CommandTable::Get().Find(args);
   if (command == nullptr || !CommandTable::ArityOk(*command, args.size())) return;
-  std::vector<int> positions;
-  if (!CommandTable::KeyPositions(*command, args, &positions)) return;
-  for (const int at : positions) {
-    ids->push_back(ImportJournal::KeyId(args[static_cast<size_t>(at)]));
+  std::vector<int> keys;
+  if (!CommandTable::KeyPositions(*command, args, &keys)) return;
+  std::vector<int> databases;  // The targets of MOVE and COPY.
+  if (command->spec->find_databases != nullptr) command->spec->find_databases(args, &databases);
+  for (const int at : keys) {
+    const std::string_view key = args[static_cast<size_t>(at)];
+    changed->Add(db, key);
+    for (const int other : databases) {
+      uint64_t index = 0;
+      if (other >= 0 && ParseUint64(args[static_cast<size_t>(other)], &index))
+        changed->Add(index, key);
+    }
   }
 }
 
@@ -213,22 +220,21 @@ bool TranslateCommand(Command* command) {
   } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
     ClampRemoveCount(command);
   }
-  // Servers before Redis 7.0 replicate SCRIPT FLUSH, which would remove the scripts of Kiwi's own
-  // clients.
-  if (EqualsLower(args[0], "script") && args.size() > 1 && EqualsLower(args[1], "flush"))
-    return false;
   return !EqualsLower(args[0], "ping");
 }
 
-Status Replayer::Add(Command command, uint64_t position) {
+Status Replayer::Add(Command command) {
   if (!TranslateCommand(&command)) return {};
   if (EqualsLower(command[0], "function")) {
     ++commands_;
     return on_function_(command);
   }
-  if (protects_databases_ && ChangesWholeDatabases(command[0])) {
-    return {StatusCode::kInvalidArgument,
-            "the source has run " + command[0] + ", which would also affect Kiwi's other keys"};
+  if (ChangesWholeDatabases(command[0])) {
+    if (protects_databases_) {
+      return {StatusCode::kInvalidArgument,
+              "a master has run " + command[0] + ", which would also affect the others' keys"};
+    }
+    *changed_ = {.all = true};
   }
   const bool continues = in_transaction();
   if (EqualsLower(command[0], "select") && command.size() == 2) {
@@ -245,16 +251,14 @@ Status Replayer::Add(Command command, uint64_t position) {
     request_ = {.commands = 0, .db = db_};
     scattered_ = false;
   }
-  HoldExpiry(clock_->WallMs(), &command);
   const std::vector<std::string_view> args(command.begin(), command.end());
   AppendCommand(args, &request_.bytes);
-  AddKeyIds(args, &request_.key_ids);
+  NoteChangedKeys(db_, args, changed_);
   if (pipeline_->sharded()) NoteSlot(command);
   ++request_.commands;
   ++commands_;
   if (continues ? !EqualsLower(command[0], "exec") : EqualsLower(command[0], "multi")) return {};
   request_.db_after = db_;
-  request_.position = position;
   Pipeline::Request request = std::exchange(request_, {.commands = 0});
   return scattered_ ? SendApart(request) : pipeline_->Send(std::move(request));
 }
@@ -279,7 +283,6 @@ Status Replayer::SendApart(const Pipeline::Request& request) {
       Pipeline::Request single{.slot = SlotOf(part)};
       const std::vector<std::string_view> args(part.begin(), part.end());
       AppendCommand(args, &single.bytes);
-      AddKeyIds(args, &single.key_ids);
       KIWI_RETURN_IF_ERROR(pipeline_->Send(std::move(single)));
     }
   }

@@ -9,8 +9,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/clock.h"
 #include "base/status.h"
+#include "ctl/import/comparison.h"
 #include "ctl/import/pipeline.h"
 
 struct redisReader;
@@ -50,20 +50,20 @@ std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes);
 // affects no data in Kiwi.
 bool TranslateCommand(Command* command);
 
-// Sends commands to Kiwi in order, with held expiry times (held_expiry.h). Not thread-safe.
+// Sends commands to Kiwi in order. Not thread-safe.
 class Replayer {
  public:
-  // Receives the FUNCTION commands, which are not sent to Kiwi.
+  // Receives the FUNCTION commands, which the replayer does not send itself.
   using FunctionHandler = std::function<Status(const Command&)>;
 
-  Replayer(ShardedPipeline* pipeline, FunctionHandler on_function, Clock* clock)
-      : pipeline_(pipeline), on_function_(std::move(on_function)), clock_(clock) {}
+  // `changed` receives the keys of the commands.
+  Replayer(ShardedPipeline* pipeline, FunctionHandler on_function, ChangedKeys* changed)
+      : pipeline_(pipeline), on_function_(std::move(on_function)), changed_(changed) {}
 
-  // Sends a command, or buffers it until its transaction is complete. `position` is the stream
-  // offset at which the command ends; see Pipeline::position.
-  Status Add(Command command, uint64_t position = 0);
-  // Makes Add reject FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys that are not
-  // from this source.
+  // Sends a command, or buffers it until its transaction is complete.
+  Status Add(Command command);
+  // Makes Add reject FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds the keys of other
+  // masters.
   void ProtectDatabases() { protects_databases_ = true; }
   // Starts again in database `db`, and drops an incomplete transaction.
   void Reset(uint64_t db = 0);
@@ -80,7 +80,7 @@ class Replayer {
 
   ShardedPipeline* const pipeline_;
   const FunctionHandler on_function_;
-  Clock* const clock_;
+  ChangedKeys* const changed_;
   uint64_t db_ = 0;                           // The source's selected database.
   Pipeline::Request request_{.commands = 0};  // An incomplete transaction.
   bool scattered_ = false;                    // request_ needs SendApart.

@@ -3,20 +3,17 @@
 
 #include <algorithm>
 #include <array>
-#include <chrono>
 #include <optional>
+#include <sstream>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <utility>
-#include <vector>
 
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/feed.h"
-#include "ctl/import/held_expiry.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/file_reader.h"
 
@@ -34,18 +31,6 @@ constexpr size_t kReadBytes = size_t{256} << 10;
 
 Status Refused(const std::string& what, const std::string& why) {
   return {StatusCode::kInvalidArgument, "the source refused " + what + ": " + why};
-}
-
-std::vector<std::string> Words(const std::string& line) {
-  std::vector<std::string> words(1);
-  for (const char c : line) {
-    if (c == ' ') {
-      words.emplace_back();
-    } else {
-      words.back() += c;
-    }
-  }
-  return words;
 }
 
 // The replica's end of a replication link. All methods return kNetwork if the connection breaks.
@@ -151,17 +136,17 @@ Status ReplicationStream::Synchronize(bool only_data, std::string* refusal) {
   // replica.
   if (only_data) KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "rdb-only", "1"}).status());
   KIWI_ASSIGN_OR_RETURN(std::string line, SendPsync("?", "-1"));
-  const std::vector<std::string> words = Words(line);
   // Only ERR and NOPERM count as a refusal of PSYNC. Other errors, such as LOADING and
   // NOMASTERLINK, mean that the server's data are incomplete.
-  if (words[0] == "-ERR" || words[0] == "-NOPERM") {
+  if (line.starts_with("-ERR ") || line.starts_with("-NOPERM ")) {
     *refusal = line.substr(1);
     return {};
   }
-  if (words.size() != 3 || words[0] != "+FULLRESYNC" || !ParseUint64(words[2], &begin_)) {
+  std::string answer;
+  if (!(std::istringstream(line) >> answer >> replication_id_ >> begin_) ||
+      answer != "+FULLRESYNC") {
     return Refused("PSYNC", line.substr(1));
   }
-  replication_id_ = words[1];
   KIWI_ASSIGN_OR_RETURN(line, ReadLine());
   if (line.starts_with("$EOF:") && line.size() == 5 + kMarkBytes) {
     end_mark_ = line.substr(5);
@@ -229,13 +214,12 @@ Status ReplicationStream::Resume() {
   KIWI_ASSIGN_OR_RETURN(const std::string line,
                         SendPsync(replication_id_, std::to_string(begin_ + 1)));
   if (line.starts_with('-')) return Refused("PSYNC", line.substr(1));
-  const std::vector<std::string> words = Words(line);
-  if (words[0] != "+CONTINUE") {
+  if (!line.starts_with("+CONTINUE")) {
     return {StatusCode::kAborted,
             "the source no longer has the changes since the connection broke (repl-backlog-size): "
             "start the import again, with --flush"};
   }
-  if (words.size() > 1) replication_id_ = words[1];
+  if (const size_t at = line.find(' '); at != line.npos) replication_id_ = line.substr(at + 1);
   commands_.Feed(std::exchange(received_, {}));
   return {};
 }
@@ -258,8 +242,6 @@ constexpr int64_t kSecondNs = 1'000'000'000;
 // CatchUp fails if the source still has changes to send, but is silent for this long.
 constexpr int64_t kStalledNs = 30 * kSecondNs;
 constexpr int kLateWritesSilenceMs = 10'000;
-// The feed gives up on a source that refuses this many connections in a row.
-constexpr int kRefusedConnections = 3;
 
 bool ChangesData(const Command& command) {
   constexpr std::array<std::string_view, 7> kOthers = {"ping", "replconf", "select",  "multi",
@@ -306,17 +288,11 @@ class ReplicaFeed final : public Feed {
   // Returns true if the command only deletes keys or fields that are due to expire about now. Call
   // this before forwarding the command.
   Result<bool> IsExpiry(const Command& command);
-  // Acknowledges the position to the source, and prints the lag.
+  // Waits until Kiwi has executed all complete commands, and tells the source so.
+  Status Acknowledge();
+  // Prints the lag.
   void Report();
-  // Resumes a broken stream, or returns kAborted.
-  Status Reconnect(const Status& why);
   void ReportWrite(const Command& command) const;
-  bool Stopping() const { return *context_.stop; }
-  // Returns the replication offset up to which Kiwi has executed the stream.
-  uint64_t Position();
-  // Returns true if the pipeline's position is a valid offset in this stream, which requires a
-  // single feed and a target without shards.
-  bool InOrder() const { return context_.label.empty() && !pipeline_->sharded(); }
 
   const FeedContext context_;
   SourceServer* const server_;
@@ -328,7 +304,7 @@ class ReplicaFeed final : public Feed {
   bool close_ = false;
   bool quiet_ = false;  // No write has come since CatchUpFully.
   uint64_t changes_ = 0;
-  uint64_t settled_ = 0;  // The stream's offset when the pipeline was last idle.
+  uint64_t settled_ = 0;  // The offset up to which Kiwi has executed the stream.
   int64_t reported_ns_ = 0;
   int64_t second_ns_ = 0;
 };
@@ -351,9 +327,11 @@ Status ReplicaFeed::Copy(FunctionRef<Status()> begin) {
   return stream_.EndFile(reader.offset(), reader.rest());
 }
 
-uint64_t ReplicaFeed::Position() {
-  if (pipeline_->idle() && !replayer_->in_transaction()) return settled_ = stream_.offset();
-  return InOrder() ? pipeline_->position() : settled_;
+Status ReplicaFeed::Acknowledge() {
+  KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+  if (!replayer_->in_transaction()) settled_ = stream_.offset();
+  stream_.Acknowledge(settled_);
+  return {};
 }
 
 Status ReplicaFeed::CatchUp() {
@@ -389,13 +367,17 @@ Status ReplicaFeed::Step(int64_t wait_ms) {
   const Status status = ForwardAll();
   if (status.code() == StatusCode::kNetwork) {
     KIWI_RETURN_IF_ERROR(pipeline_->Flush());
-    return Reconnect(status);
+    return Reconnect(context_, status, [this]() -> Status {
+      Status resumed = stream_.Resume();
+      if (resumed.ok() || resumed.code() == StatusCode::kAborted) return resumed;
+      return {StatusCode::kNetwork, std::string(resumed.message())};  // It may be loading.
+    });
   }
   KIWI_RETURN_IF_ERROR(status);
   if (const int64_t now_ns = clock_->MonotonicNs(); now_ns - second_ns_ >= kSecondNs) {
     second_ns_ = now_ns;
-
-    if (!InOrder()) KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+    // After a diskless transfer, the stream starts only with the first acknowledgement.
+    KIWI_RETURN_IF_ERROR(Acknowledge());
     Report();
   }
   return pipeline_->Pump(wait_ms, pipeline_->full() ? -1 : stream_.fd());
@@ -409,12 +391,11 @@ Status ReplicaFeed::ForwardAll() {
     KIWI_ASSIGN_OR_RETURN(const bool complete, stream_.NextCommand(&command));
     if (!complete) break;
     if (EqualsLower(command[0], "replconf")) {  // GETACK, for a client in WAIT.
-      KIWI_RETURN_IF_ERROR(pipeline_->Flush());
-      stream_.Acknowledge(Position());
+      KIWI_RETURN_IF_ERROR(Acknowledge());
     } else {
       KIWI_RETURN_IF_ERROR(CheckSlot(SlotOf(command)));
       KIWI_RETURN_IF_ERROR(CountChange(command));
-      KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {}), stream_.offset()));
+      KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {})));
     }
   }
   return {};
@@ -425,7 +406,7 @@ Status ReplicaFeed::CheckSlot(int slot) const {
   return {StatusCode::kInvalidArgument,
           server_->address().address.ToString() + " has keys of slot " + std::to_string(slot) +
               ", which it does not serve: the source is migrating slots, or an aborted "
-              "migration has left them there (see docs/guides/migrate.md)"};
+              "migration has left them there. CLUSTER GETKEYSINSLOT lists them"};
 }
 
 // Counts a write in changes_. While quiet_ is set, deletions caused by expiry do not count.
@@ -455,15 +436,12 @@ Result<bool> ReplicaFeed::IsExpiry(const Command& command) {
   question.insert(question.end(), command.begin() + 2, command.end());
   KIWI_ASSIGN_OR_RETURN(const Value times, pipeline_->Ask(db, question));
   return times.list && std::ranges::all_of(times.items, [this](const Value& time) {
-           return time.number() != -1 &&
-                  ReleasedTime(time.number()) <= clock_->WallMs() + kExpiryToleranceMs;
+           return time.number() != -1 && time.number() <= clock_->WallMs() + kExpiryToleranceMs;
          });
 }
 
 void ReplicaFeed::Report() {
-  const uint64_t position = Position();
-  stream_.Acknowledge(position);  // After a diskless transfer, the stream starts only now.
-  const bool reached = master_offset_ && position >= *master_offset_;
+  const bool reached = master_offset_ && settled_ >= *master_offset_;
   const Result<uint64_t> offset = server_->MasterOffset();
   if (offset.ok()) master_offset_ = *offset;
   const bool was_close = std::exchange(close_, reached && offset.ok());
@@ -473,28 +451,10 @@ void ReplicaFeed::Report() {
   if (!offset.ok()) {
     line += "; how many are left is unknown: " + std::string(offset.status().message());
   } else {
-    line += ", " + std::to_string(*offset - std::min(*offset, position)) + " bytes behind";
-    if (close_) line += ", less than a second" + context_.advice;
+    line += ", " + std::to_string(*offset - std::min(*offset, settled_)) + " bytes behind";
+    if (close_) line += ", less than a second";
   }
   PrintLine(line);
-}
-
-Status ReplicaFeed::Reconnect(const Status& why) {
-  PrintNote(std::string(why.message()) + "; connecting again");
-  const int64_t broken_ns = clock_->MonotonicNs();
-  int refused = 0;
-  while (true) {
-    const Status status = stream_.Resume();
-    if (status.ok() || status.code() == StatusCode::kAborted) return status;
-    refused = NobodyListens(server_->address().address) ? refused + 1 : 0;
-    const int64_t waited_ns = clock_->MonotonicNs() - broken_ns;
-    const bool gives_up = Stopping()
-                              ? refused > 0 || waited_ns > kReconnectAtStopNs
-                              : !context_.options->until_stopped &&
-                                    (refused >= kRefusedConnections || waited_ns > kReconnectNs);
-    if (gives_up) return SourceLost(status);
-    std::this_thread::sleep_for(std::chrono::seconds(1));
-  }
 }
 
 Status ReplicaFeed::ReportLateWrites() {

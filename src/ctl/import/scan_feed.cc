@@ -1,40 +1,32 @@
 // The feed for sources that refuse PSYNC, such as managed services and Kvrocks
 // (docs/decisions/089).
 //
-// It copies whole keys, found by SCAN, and remembers a fingerprint of each. Keyspace notifications
-// name the keys to copy again, but they are only hints: they may be turned off, the connection may
-// drop, and FLUSHALL, SWAPDB and XACK send none. Correctness comes from a rescan, which reads every
-// key, copies those whose fingerprint has changed, and deletes those that are gone. A rescan of a
-// source that takes no writes makes Kiwi equal to it, whichever notifications were lost.
-//
-// Before it overwrites or deletes a key, the feed checks that Kiwi still has the version that the
-// feed wrote. So it reports a client's write in Kiwi, and does not undo it.
+// It copies whole keys, found by SCAN. The invalidation messages of CLIENT TRACKING name the keys
+// to copy again. They cover every write except those to a stream's consumer groups and SWAPDB, so
+// the feed reads all streams once more at the end, and watches the count of SWAPDB calls. If the
+// source sends no such messages, or some may have been lost, a rescan reads every key on both
+// sides, and corrects those that differ in Kiwi.
 #include <poll.h>
+#include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstdlib>
-#include <map>
-#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
-#include <thread>
-#include <unordered_map>
 #include <utility>
 #include <vector>
 
-#include "base/hash.h"
-#include "base/numbers.h"
+#include "base/split_args.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/decoder.h"
 
 namespace kiwi::ctl {
 namespace {
 
-constexpr size_t kPageKeys = 500;
-// If more keys than this are waiting to be copied, further notifications are dropped and a rescan
+// If more keys than this are waiting to be copied, further messages are dropped and a rescan
 // finds the changes instead.
 constexpr size_t kDirtyKeysMax = 1'000'000;
 // Minimum time between rounds, so that a hot key is not read after each of its writes.
@@ -42,12 +34,23 @@ constexpr int64_t kRoundIntervalNs = 100'000'000;
 constexpr int64_t kCloseRoundNs = 1'000'000'000;
 constexpr int64_t kRescanRestNsMin = 1'000'000'000;
 
-using DbKey = std::pair<uint64_t, std::string>;
-
 // Returns the write counter at the start of a string from ScanFeed::ReadWriteMark, or 0.
 uint64_t WriteCount(const std::string& mark) { return std::strtoull(mark.c_str(), nullptr, 10); }
 
-// Collects the names of changed keys from a server's keyspace notifications.
+// Returns true for a value that takes long to copy, even if it compresses well.
+bool IsLarge(const KeyState& state) {
+  return state.payload.size() >= (1 << 20) || rdb::RestoredBytesMax(state.payload) >= (16 << 20);
+}
+
+// Returns the entry that gives a key this state. The entry has no value if the key is missing.
+rdb::FileEntry EntryOf(uint64_t db, const std::string& key, const KeyState& state) {
+  return {.db = db,
+          .key = key,
+          .value = std::string(rdb::OpenPayload(state.payload).value_or("")),
+          .expires_at_ms = state.expires_at_ms};
+}
+
+// Collects the names of changed keys from a server's invalidation messages, which name no database.
 class DirtyKeys {
  public:
   // Subscribes unless subscribed already. If that fails, heard() stays false.
@@ -55,63 +58,73 @@ class DirtyKeys {
     if (client_ != nullptr) return;
     Result<std::unique_ptr<Client>> client = server.Connect();
     if (!client.ok()) return;
-    // Subscribe to both kinds of channel, because a managed service may hide which one is enabled.
+    const Result<Value> id = (*client)->Command({"CLIENT", "ID"});
+    if (!id.ok()) return;
     const Result<Replies> replies =
-        (*client)->Commands({{"PSUBSCRIBE", "__keyevent@*"}, {"PSUBSCRIBE", "__keyspace@*"}});
-    if (replies.ok() && !std::ranges::all_of(*replies, &Value::error)) client_ = std::move(*client);
+        (*client)->Commands({{"CLIENT", "TRACKING", "ON", "REDIRECT", id->text, "BCAST"},
+                             {"SUBSCRIBE", "__redis__:invalidate"}});
+    if (replies.ok() && std::ranges::none_of(*replies, &Value::error)) client_ = std::move(*client);
   }
 
-  // Reads the notifications that have arrived, without blocking.
+  // Reads the messages that have arrived, without blocking.
   void Read() {
     constexpr int kReadsMax = 1000;
-    for (int i = 0; i < kReadsMax && client_ != nullptr; ++i) {
-      if (pollfd ready = {client_->fd(), POLLIN, 0}; poll(&ready, 1, 0) <= 0) return;
-      Replies messages;
-      const Status status = client_->ReadReplies(&messages);
-      for (Value& message : messages) {
-        if (message.items.size() == 4)
-          Note(message.items[2].text, std::move(message.items[3].text));
-      }
-      if (status.ok()) continue;
-      client_ = nullptr;
-      heard_ = false;
-      lost_ = true;
-    }
+    for (int i = 0; i < kReadsMax && ReadOnce(/*wait_ms=*/0);) ++i;
   }
 
-  std::set<DbKey>& keys() { return keys_; }
+  // Reads the messages of all writes that the server has answered. The reply to PING follows them.
+  void ReadAll() {
+    constexpr int kSilenceMs = 10'000;
+    if (client_ == nullptr) return;
+    ponged_ = false;
+    bool alive = client_->Write("*1\r\n$4\r\nPING\r\n").ok();
+    while (alive && !ponged_) alive = ReadOnce(kSilenceMs);
+    if (!alive) Disconnect();
+  }
+
+  std::set<std::string>& keys() { return keys_; }
+  bool subscribed() const { return client_ != nullptr; }
   // Returns true if the current subscription has reported a write.
   bool heard() const { return heard_; }
-  // Returns true if notifications were dropped since set_lost(false).
+  // Returns true if a change may have been missed since set_lost(false).
   bool lost() const { return lost_; }
   void set_lost(bool lost) { lost_ = lost; }
 
  private:
-  // Handles one notification. Either `channel` is "__keyevent@DB__:EVENT" and `text` is the key, or
-  // `channel` is "__keyspace@DB__:KEY" and `text` is the event.
-  void Note(std::string_view channel, std::string text) {
-    const size_t begin = channel.find('@') + 1;
-    const size_t end = channel.find("__:", begin);
-    uint64_t db = 0;
-    if (end == std::string_view::npos || !ParseUint64(channel.substr(begin, end - begin), &db))
-      return;
-    std::string key(channel.substr(end + 3));
-    if (channel.starts_with("__keyevent")) key.swap(text);
-    if (text == "keymiss") return;  // Reads cause this event, including the feed's own.
-    // Expired and evicted events do not prove that write notifications are enabled, because many
-    // applications enable only these two.
-    if (text != "expired" && text != "evicted") heard_ = true;
-    if (keys_.size() < kDirtyKeysMax) {
-      keys_.emplace(db, std::move(key));
-    } else {
-      lost_ = true;
+  // Returns false if nothing arrives in time, or the connection is broken.
+  bool ReadOnce(int wait_ms) {
+    if (client_ == nullptr) return false;
+    if (pollfd ready = {client_->fd(), POLLIN, 0}; poll(&ready, 1, wait_ms) <= 0) return false;
+    Replies messages;
+    const Status status = client_->ReadReplies(&messages);
+    for (Value& message : messages) {
+      if (message.items.size() != 3) {
+        ponged_ = true;
+        continue;
+      }
+      heard_ = true;
+      // FLUSHALL and FLUSHDB send null instead of a list of keys.
+      if (!message.items[2].list || keys_.size() >= kDirtyKeysMax) {
+        lost_ = true;
+        continue;
+      }
+      for (Value& key : message.items[2].items) keys_.insert(std::move(key.text));
     }
+    if (!status.ok()) Disconnect();
+    return status.ok();
+  }
+
+  void Disconnect() {
+    client_ = nullptr;
+    heard_ = false;
+    lost_ = true;
   }
 
   std::unique_ptr<Client> client_;
-  std::set<DbKey> keys_;
+  std::set<std::string> keys_;
   bool heard_ = false;
   bool lost_ = false;
+  bool ponged_ = false;
 };
 
 class ScanFeed final : public Feed {
@@ -120,8 +133,7 @@ class ScanFeed final : public Feed {
       : context_(context),
         reads_(reads),
         server_(context.server),
-        pipeline_(&context.target->pipeline()),
-        libraries_(&context.target->libraries()),
+        target_(context.target),
         report_(context.report),
         clock_(context.clock) {}
 
@@ -136,73 +148,54 @@ class ScanFeed final : public Feed {
   uint64_t changes() const override { return changes_; }
 
  private:
-  using Keys = std::vector<std::string>;
-  // The version of a key that the feed has last written. A default Fingerprint stands for a missing
-  // key.
-  struct Fingerprint {
-    uint64_t payload_hash = 0;  // Cheap to compare, but changes with the source's encoding.
-    KeyDigest digest = {};
-    int64_t expires_at_ms = 0;
-    uint64_t scan = 0;  // The last scan during which the key existed.
-  };
-
-  // Retries `attempt` while it fails with kNetwork. Gives up if the server refuses connections,
-  // after kReconnectNs (unless until_stopped is set), or after kReconnectAtStopNs when stopping.
+  // Runs `attempt`, and repeats it if the connection breaks (see Reconnect).
   Status Retry(FunctionRef<Status()> attempt);
   // Returns the server's write mark: a string that changes with every write, or is empty if the
   // server has no write counter. Fails if the server has restarted or lost its master, because it
   // may now be empty, and a rescan would then empty Kiwi too.
   Result<std::string> ReadWriteMark();
   // Passes all keys of the server to `visit`, a page at a time.
-  Status ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit);
-  Status CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> begin);
-  Status ListLibraries();
+  Status ScanAll(PageVisitor visit);
+  // Reads the keys on the source, and reports those that Kiwi cannot import.
+  Result<std::vector<KeyState>> Read(uint64_t db, const Keys& keys);
 
-  // Copies the keys named by notifications, and rescans if the notifications turn out to be
-  // incomplete.
+  // Copies the keys named by messages, and rescans if the messages turn out to be incomplete.
   Status RunRound();
   void Report(bool close);
-  // Rescans unless the server has taken no write since the last call.
+  // Copies all changes, even those of busy keys and those that cause no message.
   Status Verify();
-  Status Rescan();
-  Status UpdateDirtyKeys();
-  // Updates any number of distinct keys, a page at a time.
-  Status UpdateAll(const std::set<DbKey>& keys);
-  // Brings Kiwi's copies of these distinct keys up to date, or reports them as late writes.
-  Status Update(uint64_t db, const Keys& keys);
-  Status Replace(const DbKey& key, KeyState wanted, const KeyState& in_kiwi);
+  // Returns true if a write up to this write mark may have caused no message.
+  bool NeedsRescan(const std::string& mark) const;
+  // Returns true if the server has counted a write between the last Verify and this write mark.
+  bool HasCountedWrite(const std::string& mark) const;
+  Status Rescan(const std::string& mark);
+  Status UpdateDirtyKeys(bool with_busy);
+  // Brings Kiwi's copies of these distinct keys up to date. If `announced` is true, a message has
+  // named them, so large values are copied without a comparison.
+  Status Update(uint64_t db, const Keys& keys, bool announced);
+  // Puts off those of the large keys that have changed again. Copying all of them took `took_ns`.
+  void PutOffBusyKeys(uint64_t db, const Keys& large, int64_t took_ns);
   Status UpdateLibraries();
-
-  Fingerprint Recorded(uint64_t db, const std::string& key);
-  void Record(uint64_t db, const std::string& key, const KeyState& state, KeyDigest digest);
-  bool SameExpiry(int64_t a_ms, int64_t b_ms) const;
-  // Returns true if a client has written the key since `old` was taken. Expiry, a new encoding and
-  // changed idle times do not count as writes.
-  bool WasWritten(const Fingerprint& old, const KeyState& state, KeyDigest digest) const;
-  // Reports a key once, and ignores it from then on.
-  Status GiveUp(const DbKey& key, const std::string& why);
-  void ReportLate(const DbKey& key);
 
   const FeedContext context_;
   const KeyReadOptions reads_;
   SourceServer* const server_;
-  ShardedPipeline* const pipeline_;
-  LibraryCopier* const libraries_;
+  ImportTarget* const target_;
   ImportReport* const report_;
   Clock* const clock_;
 
-  std::map<uint64_t, std::unordered_map<std::string, Fingerprint>> copied_;  // By database.
-  std::set<DbKey> reported_;
+  std::set<uint64_t> databases_;  // Those from which keys have been read.
+  std::set<DbKey> streams_;       // The keys for which ChangesSilently has held.
+  std::set<DbKey> unreadable_;
+  std::set<std::string> busy_;  // Keys whose changes wait in dirty_ until Verify.
+  Libraries libraries_;
   DirtyKeys dirty_;
   std::string process_;        // Identifies the server's process and role.
-  std::string scanned_mark_;   // ReadWriteMark() before the last scan.
-  std::string verified_mark_;  // ReadWriteMark() before the last rescan by Verify.
-  uint64_t scan_ = 0;          // The number of the current or last scan.
+  std::string swaps_;          // The server's count of SWAPDB calls.
+  std::string scanned_mark_;   // The write mark before the last scan.
+  std::string verified_mark_;  // The write mark before the last Verify; empty before the first.
   uint64_t changes_ = 0;
-  bool verified_ = false;  // Verify has succeeded once.
   bool is_replica_ = false;
-  bool after_cutover_ = false;
-  bool reported_unknown_key_ = false;
   bool close_ = false;
   int64_t next_round_ns_ = 0;
   int64_t next_rescan_ns_ = 0;
@@ -212,29 +205,17 @@ class ScanFeed final : public Feed {
 // --- Reading the source ---
 
 Status ScanFeed::Retry(FunctionRef<Status()> attempt) {
-  Status status = attempt();
-  if (status.code() != StatusCode::kNetwork) return status;
-  PrintNote(std::string(status.message()) + "; connecting again");
-  const int64_t broken_ns = clock_->MonotonicNs();
-  while (status.code() == StatusCode::kNetwork) {
-    const int64_t waited_ns = clock_->MonotonicNs() - broken_ns;
-    const bool gives_up = *context_.stop
-                              ? waited_ns > kReconnectAtStopNs
-                              : waited_ns > kReconnectNs && !context_.options->until_stopped;
-    if (gives_up || NobodyListens(server_->address().address)) {
-      return SourceLost(status);
-    }
-    std::this_thread::sleep_for(std::chrono::milliseconds(200));
-    status = attempt();
-  }
-  return status;
+  const Status status = attempt();
+  return status.code() == StatusCode::kNetwork ? Reconnect(context_, status, attempt) : status;
 }
 
 Result<std::string> ScanFeed::ReadWriteMark() {
   if (server_->is_kiwi() && context_.options->forwards_changes()) {
     KIWI_RETURN_IF_ERROR(server_->AwaitCluster());
   }
-  KIWI_ASSIGN_OR_RETURN(const Value info, server_->Ask(0, {"INFO"}));
+  KIWI_ASSIGN_OR_RETURN(const Replies infos,
+                        server_->AskAll(0, {{"INFO"}, {"INFO", "commandstats"}}));
+  const Value& info = infos[0];
   if (info.error) {
     return Status(StatusCode::kInvalidArgument,
                   "without PSYNC, the import needs INFO: " + info.text);
@@ -252,6 +233,9 @@ Result<std::string> ScanFeed::ReadWriteMark() {
   }
   KIWI_RETURN_IF_ERROR(server_->CheckLink(info.text));
   is_replica_ = server_->IsReplica(info.text);
+  const std::string swaps = NamedValue(InfoField(infos[1].text, "cmdstat_swapdb"), ',', "calls");
+  const bool counts_calls = infos[1].text.find("cmdstat_") != std::string::npos;
+  if (std::exchange(swaps_, swaps) != swaps || !counts_calls) dirty_.set_lost(true);
   if (!field("kvrocks_version").empty()) return field("sequence");
   const std::string changes = field("rdb_changes_since_last_save");
   if (changes.empty() || server_->is_kiwi()) return std::string();
@@ -259,70 +243,57 @@ Result<std::string> ScanFeed::ReadWriteMark() {
   return changes + " " + field("rdb_last_save_time") + " " + field("rdb_saves");
 }
 
-Status ScanFeed::ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit) {
-  ++scan_;
+Status ScanFeed::ScanAll(PageVisitor visit) {
+  dirty_.set_lost(false);
   if (context_.options->forwards_changes()) dirty_.Subscribe(*server_);
-  KIWI_ASSIGN_OR_RETURN(const Value info, server_->Ask(0, {"INFO", "keyspace"}));
-  if (info.error) return {StatusCode::kInvalidArgument, "INFO was refused: " + info.text};
-  std::map<uint64_t, uint64_t> databases = KeysByDatabase(info.text);
-  databases.try_emplace(0);  // Some services do not count their keys.
-  for (const auto& database : databases) {
-    KIWI_RETURN_IF_ERROR(server_->Scan(database.first, [&](Keys keys) -> Status {
-      if (context_.options->cutover && *context_.stop && !after_cutover_) {
-        return {StatusCode::kAborted, "stopped before the cutover"};
-      }
-      context_.keep_alive();
-      std::ranges::sort(keys);
-      keys.erase(std::unique(keys.begin(), keys.end()), keys.end());
-      return visit(database.first, keys);
-    }));
+  return ScanAllKeys(server_, [&](uint64_t db, Keys keys) -> Status {
+    if (context_.options->cutover && *context_.stop) {
+      return {StatusCode::kAborted, "stopped before the cutover"};
+    }
+    std::ranges::sort(keys);
+    keys.erase(std::unique(keys.begin(), keys.end()), keys.end());
+    return visit(db, keys);
+  });
+}
+
+Result<std::vector<KeyState>> ScanFeed::Read(uint64_t db, const Keys& keys) {
+  context_.keep_alive();
+  databases_.insert(db);
+  KIWI_ASSIGN_OR_RETURN(auto states, ReadKeyStates(server_, db, keys, reads_));
+  for (size_t i = 0; i < keys.size(); ++i) {
+    if (ChangesSilently(states[i].payload)) streams_.emplace(db, keys[i]);
+    if (states[i].unreadable.empty() || !unreadable_.emplace(db, keys[i]).second) continue;
+    KIWI_RETURN_IF_ERROR(report_->Refuse(KeyName(db, keys[i]), states[i].unreadable));
   }
-  return {};
+  return states;
 }
 
 // --- The first copy ---
 
 Status ScanFeed::Copy(FunctionRef<Status()> begin) {
-  const auto copy = [&]() -> Status {
-    KIWI_ASSIGN_OR_RETURN(const std::string mark, ReadWriteMark());
-    if (scan_ == 0) scanned_mark_ = mark;
-    KIWI_RETURN_IF_ERROR(
-        ScanAll([&](uint64_t db, const Keys& keys) { return CopyKeys(db, keys, begin); }));
+  const auto copy_page = [&](uint64_t db, const Keys& keys) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const auto states, Read(db, keys));
     KIWI_RETURN_IF_ERROR(begin());
-    return ListLibraries();
+    for (size_t i = 0; i < keys.size(); ++i) {
+      if (states[i].payload.empty()) continue;
+      KIWI_RETURN_IF_ERROR(target_->Add(EntryOf(db, keys[i], states[i])));
+    }
+    return {};
+  };
+  const auto copy = [&]() -> Status {
+    const bool repeated = !databases_.empty();
+    KIWI_ASSIGN_OR_RETURN(scanned_mark_, ReadWriteMark());
+    KIWI_RETURN_IF_ERROR(ScanAll(copy_page));
+    if (repeated) dirty_.set_lost(true);  // The source may have deleted keys of the first attempt.
+    KIWI_RETURN_IF_ERROR(begin());
+    return UpdateLibraries();
   };
   KIWI_RETURN_IF_ERROR(Retry(copy));
-  return context_.target->Flush();
-}
-
-Status ScanFeed::CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> begin) {
-  KIWI_ASSIGN_OR_RETURN(const auto states, ReadKeyStates(server_, db, keys, reads_));
-  KIWI_RETURN_IF_ERROR(begin());
-  for (size_t i = 0; i < keys.size(); ++i) {
-    const KeyState& state = states[i];
-    if (!state.unreadable.empty()) KIWI_RETURN_IF_ERROR(GiveUp({db, keys[i]}, state.unreadable));
-    const std::optional<std::string_view> body = rdb::OpenPayload(state.payload);
-    if (!body || copied_[db].contains(keys[i])) continue;
-    Record(db, keys[i], state, DigestOf(state));
-    KIWI_RETURN_IF_ERROR(
-        context_.target->Add(rdb::FileEntry{.db = db,
-                                            .key = keys[i],
-                                            .value = std::string(*body),
-                                            .expires_at_ms = state.expires_at_ms}));
+  // A server that lacks PEXPIRETIME predates Redis 7.0, and so has no functions to copy.
+  if (!context_.lists_libraries && !reads_.durations) {
+    report_->Warn("no functions are copied: the source refuses FUNCTION LIST");
   }
-  return {};
-}
-
-Status ScanFeed::ListLibraries() {
-  if (context_.lists_libraries) {
-    KIWI_ASSIGN_OR_RETURN(libraries_->of(context_.index), FunctionLibraries(server_, "the source"));
-    return {};
-  }
-  libraries_->Disown();
-  // Do not warn if the server lacks PEXPIRETIME: it predates Redis 7.0, and so has no functions to
-  // copy.
-  if (!reads_.durations) report_->Warn("no functions are copied: the source refuses FUNCTION LIST");
-  return {};
+  return target_->Flush();
 }
 
 // --- Following ---
@@ -333,22 +304,20 @@ Status ScanFeed::Step(int64_t wait_ms) {
     next_round_ns_ = clock_->MonotonicNs() + kRoundIntervalNs;
   }
   dirty_.Read();
-  return pipeline_->Pump(wait_ms);
+  return target_->pipeline().Pump(wait_ms);
 }
 
 Status ScanFeed::RunRound() {
   const int64_t begin_ns = clock_->MonotonicNs();
   KIWI_ASSIGN_OR_RETURN(const std::string mark, ReadWriteMark());
-  KIWI_RETURN_IF_ERROR(UpdateDirtyKeys());
+  KIWI_RETURN_IF_ERROR(UpdateDirtyKeys(/*with_busy=*/false));
   const int64_t updated_ns = clock_->MonotonicNs();
-  const bool unheard = !dirty_.heard() && (mark.empty() || mark != scanned_mark_);
-  if ((unheard || dirty_.lost()) && updated_ns >= next_rescan_ns_) {
+  if (NeedsRescan(mark) && updated_ns >= next_rescan_ns_) {
     report_->Warn(dirty_.lost()
-                      ? "keyspace notifications were lost, so the import reads all keys again"
-                      : "the source sends no keyspace notifications, so the import keeps "
-                        "reading all keys; set notify-keyspace-events to EA if you can");
-    KIWI_RETURN_IF_ERROR(Rescan());
-    scanned_mark_ = mark;
+                      ? "some changes were not announced, so the import reads all keys again"
+                      : "the source announces no changes (CLIENT TRACKING), so the import keeps "
+                        "reading all keys, even in the pause");
+    KIWI_RETURN_IF_ERROR(Rescan(mark));
     // Wait at least as long as the rescan took, so that the source is being rescanned at most half
     // of the time.
     const int64_t now_ns = clock_->MonotonicNs();
@@ -363,13 +332,13 @@ void ScanFeed::Report(bool close) {
   if (std::exchange(close_, close) == close && now_ns - reported_ns_ < kFeedReportNs) return;
   reported_ns_ = now_ns;
   PrintLine(context_.label + std::to_string(changes_) + " changed keys copied" +
-            (close ? ", caught up" + context_.advice : ""));
+            (close ? ", caught up" : "; the source changes keys faster than they are copied"));
 }
 
 Status ScanFeed::CatchUp() {
   return Retry([this] {
     KIWI_RETURN_IF_ERROR(ReadWriteMark().status());
-    return UpdateDirtyKeys();
+    return UpdateDirtyKeys(/*with_busy=*/false);
   });
 }
 
@@ -377,178 +346,147 @@ Status ScanFeed::CatchUpFully() {
   return Retry([this] { return Verify(); });
 }
 
+// Clients may have changed Kiwi by now, so only the messages and the counter can reveal a write.
 Status ScanFeed::ReportLateWrites() {
-  after_cutover_ = true;
-  const Status status = Verify();
-  if (status.code() != StatusCode::kNetwork && status.code() != StatusCode::kUnavailable)
-    return status;
-  // The source's keys can no longer be read, so rely on the notifications to report late writes.
-  dirty_.Read();
-  for (const DbKey& key : dirty_.keys()) ReportLate(key);
-  return status;
-}
-
-// The first call always rescans, so a server whose counter never moves cannot hide earlier writes.
-Status ScanFeed::Verify() {
-  KIWI_ASSIGN_OR_RETURN(const std::string mark, ReadWriteMark());
-  const uint64_t found = changes_ + reported_.size();
-  KIWI_RETURN_IF_ERROR(UpdateDirtyKeys());
-  if (!mark.empty() && mark == verified_mark_) return {};
-  KIWI_RETURN_IF_ERROR(Rescan());
-  // Some writes leave all values unchanged, such as a push followed by a pop, and only the write
-  // counter reveals them. Skip this check on a replica, whose counter also includes keys expired by
-  // its master.
-  if (verified_ && !is_replica_ && found == changes_ + reported_.size() &&
-      WriteCount(mark) > WriteCount(verified_mark_)) {
-    ++changes_;
-    if (after_cutover_ && !std::exchange(reported_unknown_key_, true))
-      report_->Miss("a write to an unknown key on " + server_->address().address.ToString(),
-                    kLateWrite);
+  const std::string place = " on " + server_->address().address.ToString();
+  const Result<std::string> mark = ReadWriteMark();
+  dirty_.ReadAll();
+  const std::set<std::string> keys = std::exchange(dirty_.keys(), {});
+  for (const std::string& key : keys) {
+    report_->Miss("a write to the key " + QuoteArg(key) + place, kLateWrite);
   }
-  verified_mark_ = mark;
-  verified_ = true;
+  KIWI_RETURN_IF_ERROR(mark.status());
+  if (keys.empty() && HasCountedWrite(*mark))
+    report_->Miss("a write to an unknown key" + place, kLateWrite);
+  verified_mark_ = *mark;
   return {};
 }
 
-Status ScanFeed::Rescan() {
-  dirty_.set_lost(false);
-  Status status = ScanAll([this](uint64_t db, const Keys& keys) { return Update(db, keys); });
-  if (status.ok()) {
-    std::set<DbKey> gone;
-    for (const auto& [db, keys] : copied_) {
-      for (const auto& [key, fingerprint] : keys) {
-        if (fingerprint.scan != scan_) gone.emplace(db, key);
-      }
-    }
-    status = UpdateAll(gone);
+Status ScanFeed::Verify() {
+  KIWI_ASSIGN_OR_RETURN(const std::string mark, ReadWriteMark());
+  // Some writes leave all values unchanged, such as a push followed by a pop.
+  if (HasCountedWrite(mark)) ++changes_;
+  dirty_.ReadAll();
+  KIWI_RETURN_IF_ERROR(UpdateDirtyKeys(/*with_busy=*/true));
+  if (!mark.empty() && mark == verified_mark_) return {};
+  // A write counter that has never moved may be a constant, so it alone cannot replace a rescan.
+  if (NeedsRescan(mark) || !dirty_.subscribed()) {
+    KIWI_RETURN_IF_ERROR(Rescan(mark));
+  } else {
+    KIWI_RETURN_IF_ERROR(ForEachPage(streams_, [this](uint64_t db, const Keys& keys) {
+      return Update(db, keys, /*announced=*/false);
+    }));
   }
-  if (status.ok()) status = UpdateLibraries();
+  KIWI_RETURN_IF_ERROR(UpdateLibraries());
+  verified_mark_ = mark;
+  return {};
+}
+
+bool ScanFeed::NeedsRescan(const std::string& mark) const {
+  return dirty_.lost() || (!dirty_.heard() && (mark.empty() || mark != scanned_mark_));
+}
+
+// The counter of a replica proves nothing, because it includes the keys that its master expires.
+bool ScanFeed::HasCountedWrite(const std::string& mark) const {
+  return !is_replica_ && !verified_mark_.empty() && WriteCount(mark) > WriteCount(verified_mark_);
+}
+
+Status ScanFeed::Rescan(const std::string& mark) {
+  scanned_mark_ = mark;
+  const auto update = [this](uint64_t db, const Keys& keys) {
+    return Update(db, keys, /*announced=*/false);
+  };
+  Status status = ScanAll(update);
+  if (status.ok()) {
+    status = ScanAllKeys(&target_->pipeline(), [&](uint64_t db, const Keys& keys) -> Status {
+      KIWI_ASSIGN_OR_RETURN(const Keys gone, MissingKeys(server_, db, keys));
+      return update(db, gone);
+    });
+  }
   if (!status.ok()) dirty_.set_lost(true);
   return status;
 }
 
-Status ScanFeed::UpdateDirtyKeys() {
+Status ScanFeed::UpdateDirtyKeys(bool with_busy) {
   dirty_.Read();
-  std::set<DbKey> keys = std::exchange(dirty_.keys(), {});
-  const Status status = UpdateAll(keys);
-  if (!status.ok()) dirty_.keys().merge(keys);
+  if (dirty_.keys().empty()) return {};
+  // List the databases only now, so that the list has those in which these keys were created.
+  KIWI_ASSIGN_OR_RETURN(std::set<uint64_t> databases, ListDatabases(server_));
+  databases_.merge(databases);
+  std::set<DbKey> due;
+  std::erase_if(dirty_.keys(), [&](const std::string& name) {
+    if (!with_busy && busy_.contains(name)) return false;
+    for (const uint64_t db : databases_) due.emplace(db, name);
+    return true;
+  });
+  Status status = ForEachPage(
+      due, [this](uint64_t db, const Keys& keys) { return Update(db, keys, /*announced=*/true); });
+  if (!status.ok()) dirty_.set_lost(true);
   return status;
-}
-
-Status ScanFeed::UpdateAll(const std::set<DbKey>& keys) {
-  for (auto at = keys.begin(); at != keys.end();) {
-    const uint64_t db = at->first;
-    Keys page;
-    for (; at != keys.end() && at->first == db && page.size() < kPageKeys; ++at) {
-      page.push_back(at->second);
-    }
-    context_.keep_alive();
-    KIWI_RETURN_IF_ERROR(Update(db, page));
-  }
-  return {};
 }
 
 // The pipeline may safely repeat and reorder the writes, because each key is written at most once
 // before the Flush at the end of this function.
-Status ScanFeed::Update(uint64_t db, const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(auto states, ReadKeyStates(server_, db, keys, reads_));
-  Keys changed;
-  std::vector<KeyState> wanted;
+Status ScanFeed::Update(uint64_t db, const Keys& keys, bool announced) {
+  const int64_t begin_ns = clock_->MonotonicNs();
+  KIWI_ASSIGN_OR_RETURN(const auto theirs, Read(db, keys));
+  Keys compared;
   for (size_t i = 0; i < keys.size(); ++i) {
-    KeyState& state = states[i];
-    if (!state.unreadable.empty()) KIWI_RETURN_IF_ERROR(GiveUp({db, keys[i]}, state.unreadable));
-    if (reported_.contains({db, keys[i]})) continue;
-    const Fingerprint old = Recorded(db, keys[i]);
-    const uint64_t payload_hash = state.payload.empty() ? 0 : Checksum64(state.payload);
-    if (payload_hash == old.payload_hash && SameExpiry(state.expires_at_ms, old.expires_at_ms)) {
-      if (payload_hash != 0) copied_[db][keys[i]].scan = scan_;
-      continue;
-    }
-    // After Verify, skip keys that no client has written. The import may already have released the
-    // expiry times (held_expiry.h), and copying a key holds its time again. Only client writes
-    // count in changes_ and trigger another release, so any other copy would stay held.
-    if (verified_ && !WasWritten(old, state, DigestOf(state))) continue;
-    if (after_cutover_) {
-      ReportLate({db, keys[i]});
+    if (!announced || !IsLarge(theirs[i])) compared.push_back(keys[i]);
+  }
+  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, ReadKeyStates(&target_->pipeline(), db, compared));
+  Keys large;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    if (announced && IsLarge(theirs[i])) {
+      large.push_back(keys[i]);
+      ++changes_;
     } else {
-      changed.push_back(keys[i]);
-      wanted.push_back(std::move(state));
+      const KeyState& ours = in_kiwi[i - large.size()];
+      const bool same = Difference(theirs[i], ours, /*now_ms=*/0).empty();
+      // Difference ignores small changes of expiry times, and a stream's counters and idle times.
+      if (same && (reads_.durations || theirs[i].expires_at_ms == ours.expires_at_ms) &&
+          !ChangesSilently(ours.payload)) {
+        continue;
+      }
+      // Expiry does not count as a write, and Difference ignores what is about to expire.
+      if (!same && theirs[i].unreadable.empty() &&
+          !Difference(theirs[i], ours, clock_->WallMs()).empty()) {
+        ++changes_;
+      }
     }
+    target_->changed().Add(db, keys[i]);
+    KIWI_RETURN_IF_ERROR(target_->Replace(EntryOf(db, keys[i], theirs[i])));
   }
-  if (changed.empty()) return {};
-  KIWI_RETURN_IF_ERROR(context_.replayer->Add({"SELECT", std::to_string(db)}));
-  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, ReadKeyStates(pipeline_, db, changed));
-  for (size_t i = 0; i < changed.size(); ++i) {
-    KIWI_RETURN_IF_ERROR(Replace({db, changed[i]}, std::move(wanted[i]), in_kiwi[i]));
-  }
-  return pipeline_->Flush();
-}
-
-Status ScanFeed::Replace(const DbKey& key, KeyState wanted, const KeyState& in_kiwi) {
-  const auto& [db, name] = key;
-  const Fingerprint old = Recorded(db, name);
-  const KeyDigest digest = DigestOf(wanted);
-  if (const uint64_t found = DigestOf(in_kiwi).value;
-      found != old.digest.value && found != digest.value) {
-    return GiveUp(key, "it has changed on both sides; Kiwi keeps its own, which may be newer");
-  }
-  if (WasWritten(old, wanted, digest)) ++changes_;
-  Record(db, name, wanted, digest);
-  if (wanted.payload.empty()) return context_.replayer->Add({"DEL", name});
-  return context_.replayer->Add({"RESTORE", name, std::to_string(wanted.expires_at_ms),
-                                 std::move(wanted.payload), "REPLACE", "ABSTTL"});
-}
-
-Status ScanFeed::UpdateLibraries() {
-  const Libraries old = libraries_->of(context_.index);
-  KIWI_RETURN_IF_ERROR(ListLibraries());
-  if (old == libraries_->of(context_.index)) return {};
-  ++changes_;
-  if (!after_cutover_) return libraries_->Copy();
-  report_->Miss("a change of the function libraries", kLateWrite);
+  KIWI_RETURN_IF_ERROR(target_->Flush());
+  PutOffBusyKeys(db, large, clock_->MonotonicNs() - begin_ns);
   return {};
 }
 
-// --- Fingerprints ---
-
-ScanFeed::Fingerprint ScanFeed::Recorded(uint64_t db, const std::string& key) {
-  const auto found = copied_[db].find(key);
-  return found == copied_[db].end() ? Fingerprint() : found->second;
-}
-
-void ScanFeed::Record(uint64_t db, const std::string& key, const KeyState& state,
-                      KeyDigest digest) {
-  if (state.payload.empty()) {
-    copied_[db].erase(key);
-  } else {
-    copied_[db][key] = {Checksum64(state.payload), digest, state.expires_at_ms, scan_};
+void ScanFeed::PutOffBusyKeys(uint64_t db, const Keys& large, int64_t took_ns) {
+  dirty_.Read();
+  for (const std::string& key : large) {
+    if (!dirty_.keys().contains(key) || !busy_.insert(key).second) continue;
+    report_->Warn(fmt::format(
+        "{} changes faster than it is copied, so it is copied in the pause, which adds about "
+        "{:.1f} s",
+        KeyName(db, key), static_cast<double>(took_ns) / 1e9 / static_cast<double>(large.size())));
   }
 }
 
-// Allows a tolerance for expiry times that were computed from PTTL, because they vary with the
-// latency of the read.
-bool ScanFeed::SameExpiry(int64_t a_ms, int64_t b_ms) const {
-  if (a_ms == 0 || b_ms == 0 || !reads_.durations) return a_ms == b_ms;
-  return std::abs(a_ms - b_ms) <= kExpiryToleranceMs / 2;
-}
-
-bool ScanFeed::WasWritten(const Fingerprint& old, const KeyState& state, KeyDigest digest) const {
-  const bool due =
-      old.expires_at_ms != 0 && old.expires_at_ms <= clock_->WallMs() + kExpiryToleranceMs;
-  if (state.payload.empty() && due) return false;
-  return digest != old.digest || !SameExpiry(state.expires_at_ms, old.expires_at_ms);
-}
-
-Status ScanFeed::GiveUp(const DbKey& key, const std::string& why) {
-  return reported_.insert(key).second ? report_->Refuse(KeyName(key.first, key.second), why)
-                                      : Status();
-}
-
-void ScanFeed::ReportLate(const DbKey& key) {
-  if (!reported_.insert(key).second) return;
-  report_->Miss("a write to " + KeyName(key.first, key.second) + " on " +
-                    server_->address().address.ToString(),
-                kLateWrite);
+Status ScanFeed::UpdateLibraries() {
+  if (!context_.lists_libraries) return {};
+  KIWI_ASSIGN_OR_RETURN(Libraries wanted, FunctionLibraries(server_, "the source"));
+  if (wanted == libraries_) return {};
+  ++changes_;
+  const Libraries old = std::exchange(libraries_, std::move(wanted));
+  // Delete all old versions first, because a function may have moved to another library.
+  for (const auto& [name, code] : old) {
+    KIWI_RETURN_IF_ERROR(target_->ChangeFunctions({"FUNCTION", "DELETE", name}));
+  }
+  for (const auto& [name, code] : libraries_) {
+    KIWI_RETURN_IF_ERROR(target_->ChangeFunctions({"FUNCTION", "LOAD", code}));
+  }
+  return {};
 }
 
 }  // namespace

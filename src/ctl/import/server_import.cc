@@ -8,8 +8,6 @@
 #include <chrono>
 #include <cstdint>
 #include <cstdio>
-#include <deque>
-#include <functional>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -21,11 +19,11 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "base/text.h"
+#include "ctl/import/comparison.h"
 #include "ctl/import/feed.h"
 #include "ctl/import/fence.h"
-#include "ctl/import/held_expiry.h"
 #include "ctl/import/key_state.h"
+#include "ctl/import/plan.h"
 #include "ctl/import/report.h"
 #include "ctl/import/source.h"
 #include "ctl/import/user_copier.h"
@@ -35,176 +33,6 @@
 namespace kiwi::ctl {
 
 namespace {
-
-// --- Comparison ---
-
-// Compares all keys and function libraries of the source with those of Kiwi.
-class Comparison {
- public:
-  struct Options {
-    // Returns true if a key in Kiwi was imported from the source, in which case it must exist in
-    // the source too. If null, keys that exist only in Kiwi are not checked.
-    std::function<bool(const std::string& key)> is_imported;
-    // Set if Kiwi merges several sources. Keys for which is_imported returns false are then not
-    // looked up in the source: they belong to other sources, and a source shard would answer MOVED.
-    bool merges = false;
-    // If `reads.durations` is set, the source predates Redis 7.0, and replicates relative TTLs
-    // instead of absolute times. Keys in Kiwi then expire late by the import's lag, which the
-    // comparison corrects.
-    KeyReadOptions reads;
-    const LibraryCopier* libraries = nullptr;  // Null unless the source lists its libraries.
-    // Called before each page of keys. Returning an error ends the comparison.
-    std::function<Status(uint64_t compared)> on_page;
-    // Used only with `reads.durations`. A key that is missing from the source counts as expired if
-    // Kiwi's copy expires within this many milliseconds.
-    int64_t lag_ms_max = 0;
-  };
-
-  Comparison(Queryable* source, Queryable* kiwi, Options options, ImportReport* report,
-             Clock* clock)
-      : source_(source),
-        kiwi_(kiwi),
-        options_(std::move(options)),
-        report_(report),
-        clock_(clock) {}
-
-  // Compares both sides, and reports each difference. Expiry times in Kiwi must still be held
-  // (held_expiry.h). Returns kInvalidArgument if a server refuses a command.
-  Status Run();
-  uint64_t compared() const { return compared_; }
-  // Returns false until the source has answered its first reads. Kiwi is not asked before that.
-  bool begun() const { return begun_; }
-
- private:
-  using Keys = std::vector<std::string>;
-
-  Status ForEachPage(Queryable* server, Status (Comparison::*visit)(uint64_t, const Keys&));
-  Status CompareKeys(uint64_t db, const Keys& keys);
-  Status CompareKeysThatSourceLacks(uint64_t db, const Keys& keys);
-  Status CorrectExpiries(uint64_t db, const Keys& keys, const std::vector<KeyState>& theirs,
-                         std::vector<KeyState>* ours);
-  Status CompareLibraries();
-
-  Queryable* const source_;
-  Queryable* const kiwi_;
-  const Options options_;
-  ImportReport* const report_;
-  Clock* const clock_;
-  bool begun_ = false;
-  uint64_t compared_ = 0;
-  // The number of keys that exist only in Kiwi, but do not count as differences.
-  uint64_t only_in_kiwi_ = 0;
-};
-
-Status Comparison::Run() {
-  KIWI_RETURN_IF_ERROR(source_->ForEachPart(
-      [this](Queryable* part) { return ForEachPage(part, &Comparison::CompareKeys); }));
-  begun_ = true;
-  if (options_.is_imported) {
-    KIWI_RETURN_IF_ERROR(kiwi_->ForEachPart([this](Queryable* part) {
-      return ForEachPage(part, &Comparison::CompareKeysThatSourceLacks);
-    }));
-  }
-  if (only_in_kiwi_ > 0) {
-    report_->Warn(fmt::format("Kiwi keeps {} keys that the source lacks", only_in_kiwi_));
-  }
-  return options_.libraries != nullptr ? CompareLibraries() : Status();
-}
-
-Status Comparison::ForEachPage(Queryable* server,
-                               Status (Comparison::*visit)(uint64_t, const Keys&)) {
-  KIWI_ASSIGN_OR_RETURN(const client::Value info, server->Ask(0, {"INFO", "keyspace"}));
-  if (info.error) {
-    return {StatusCode::kInvalidArgument, "INFO was refused: " + info.text};
-  }
-  for (const auto& database : KeysByDatabase(info.text)) {
-    const uint64_t db = database.first;
-    const auto visit_page = [&](const Keys& keys) {
-      KIWI_RETURN_IF_ERROR(options_.on_page(compared_));
-      return (this->*visit)(db, keys);
-    };
-    KIWI_RETURN_IF_ERROR(server->Scan(db, visit_page));
-  }
-  return {};
-}
-
-Status Comparison::CompareKeys(uint64_t db, const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(const auto theirs, ReadKeyStates(source_, db, keys, options_.reads));
-  begun_ = true;
-  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys));
-  if (options_.reads.durations) KIWI_RETURN_IF_ERROR(CorrectExpiries(db, keys, theirs, &ours));
-  for (size_t i = 0; i < keys.size(); ++i) {
-    const std::string difference =
-        Difference(theirs[i], ours[i], clock_->WallMs(), /*old_source=*/options_.reads.durations);
-    if (!difference.empty()) report_->Miss(KeyName(db, keys[i]), difference);
-    if (!theirs[i].payload.empty()) ++compared_;
-  }
-  return {};
-}
-
-Status Comparison::CompareKeysThatSourceLacks(uint64_t db, const Keys& keys) {
-  std::vector<Command> commands;
-  for (const std::string& key : keys) {
-    if (!options_.merges || options_.is_imported(key)) commands.push_back({"EXISTS", key});
-  }
-  if (commands.empty()) return {};
-  KIWI_ASSIGN_OR_RETURN(const Replies exists, source_->AskAll(db, commands));
-  Keys lacking;
-  for (size_t i = 0; i < commands.size(); ++i) {
-    if (exists[i].error)
-      return {StatusCode::kInvalidArgument, "EXISTS was refused: " + exists[i].text};
-    if (exists[i].number() != 0) continue;
-    if (const std::string& key = commands[i][1]; options_.is_imported(key)) {
-      lacking.push_back(key);
-    } else {
-      ++only_in_kiwi_;
-    }
-  }
-  return lacking.empty() ? Status() : CompareKeys(db, lacking);
-}
-
-Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
-                                   const std::vector<KeyState>& theirs,
-                                   std::vector<KeyState>* ours) {
-  std::vector<Command> commands;
-  // For each command, the index of its key and the corrected expiry time.
-  std::vector<std::pair<size_t, int64_t>> corrections;
-  const int64_t due_ms = clock_->WallMs() + options_.lag_ms_max + kExpiryToleranceMs;
-  for (size_t i = 0; i < keys.size(); ++i) {
-    // Treat a key that is missing from the source as expired, because a paused source hides expired
-    // keys without sending a DEL. However, Kiwi's expiry time is late by at most the import's lag,
-    // so a key that is due after `due_ms` cannot have expired.
-    if (theirs[i].payload.empty() && (*ours)[i].expires_at_ms > due_ms) continue;
-    const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
-    if (wanted_ms == 0 || (*ours)[i].expires_at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
-    corrections.emplace_back(i, wanted_ms);
-    commands.push_back(ChangeHeldTime(keys[i], wanted_ms));
-  }
-  KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db, commands));
-  for (size_t i = 0; i < replies.size(); ++i) {
-    const auto [index, at_ms] = corrections[i];
-    if (replies[i].error) report_->Miss(KeyName(db, keys[index]), replies[i].text);
-    if (replies[i].integer && replies[i].number() == 1) (*ours)[index].expires_at_ms = at_ms;
-  }
-  return {};
-}
-
-Status Comparison::CompareLibraries() {
-  KIWI_ASSIGN_OR_RETURN(Libraries ours, FunctionLibraries(kiwi_, "Kiwi"));
-  Libraries extra = ours;
-  KIWI_RETURN_IF_ERROR(source_->ForEachPart([&](Queryable* part) -> Status {
-    KIWI_ASSIGN_OR_RETURN(const Libraries theirs, FunctionLibraries(part, "the source"));
-    for (const auto& [name, code] : theirs) {
-      if (ours[name] != code) report_->Miss("the library " + name, "Kiwi lacks this version of it");
-      extra.erase(name);
-    }
-    return {};
-  }));
-  for (const auto& [name, code] : extra) {
-    if (options_.libraries->IsOurs(code)) report_->Miss("the library " + name, "only Kiwi has it");
-  }
-  return {};
-}
 
 // --- CutoverWatch ---
 
@@ -336,14 +164,6 @@ Result<std::string> CutoverWatch::Look() {
 
 // --- ServerImport ---
 
-std::string AdviceWhenClose(const ImportOptions& options) {
-  if (options.cutover) {
-    return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
-  }
-  return ": stop the writers of the source, press Ctrl-C, and move the clients if the exit code is "
-         "0";
-}
-
 Status CannotFence(const Status& why) {
   // Add no advice for kAborted: it means that the source has changed, not that it is misconfigured.
   if (why.ok() || why.code() == StatusCode::kAborted) return why;
@@ -364,7 +184,10 @@ class ServerImport {
         target_(target),
         report_(report),
         clock_(clock),
-        source_(address) {}
+        source_(address),
+        plan_(options, &source_, &target->pipeline(), report, clock) {}
+  // Stops renewing a short pause, so that it expires.
+  ~ServerImport();
 
   Status Run();
   // Undoes the pause of an earlier cutover. Does not use the target.
@@ -373,15 +196,17 @@ class ServerImport {
  private:
   // Sets info_ and in_cluster_.
   Status ReadSourceInfo();
-  void MakeFence(bool whole_cluster);
-  // Checks the source and the target before the import, without modifying either.
+  void MakeFence();
+  // Checks the source and the target, and prints the plan, without modifying either.
   Status Check();
   // Refuses a source that cannot be imported in the requested way.
   Status CheckSource(SourceServer* source, const std::string& info);
-  // Fails if this INFO reply comes from a replica and the import is to pause or unpause the source.
-  Status CheckIsMaster(const std::string& info) const;
-  // Refuses a cutover unless the whole source can be fenced.
+  // Fails if the source is a replica, whose pause would stop no writes.
+  Status CheckIsMaster() const;
+  // Fails unless the whole source can be fenced.
   Status CheckFence();
+  // Adds the lines about the pause to the plan. Fails if a cutover is wanted and not possible.
+  Status PlanCutover();
   // Fails if a replica has left the source's replication tree. For a cutover, it also adds the
   // remaining replicas to the fence.
   Status CheckReplicas();
@@ -393,7 +218,14 @@ class ServerImport {
   // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
   Status OpenFeed(SourceServer* server);
   Status CopyData(SourceServer* server);
+  // Forwards and compares changes until the operator or the options end that.
   Status Follow();
+  // Tells the operator that only the last changes are left, and keeps it so until a signal arrives.
+  Status AwaitSignal();
+  // Repeats the comparison until a round is short, or the rounds stop getting shorter.
+  Status Converge();
+  // Forwards some changes of keys and ACL users, and waits up to wait_ms for more.
+  Status Step(int64_t wait_ms);
   Status CatchUp();
   Status CatchUpFully();
   // Copies ACL user changes from the source. If its users cannot be read, fails when `last` is
@@ -409,26 +241,27 @@ class ServerImport {
   // Pause and ObserveQuiet each perform the final catch-up, and then set final_changes_.
   Status Pause();
   Status ObserveQuiet();
-  Status Compare();
   // Fails if the source has taken a write since final_changes_ was set.
   Status CheckNoWrites();
   // Fails if the source has taken a write, failed over or moved a slot since Pause.
   Status CheckPauseHeld();
-  // Pauses the source for 24 hours. If the preceding short pause has lapsed, fails and lets the
-  // source take writes again.
+  // Pauses the source for 24 hours, and ends import mode. If that fails, or the preceding short
+  // pause has lapsed, lets the source take writes again.
   Status Commit();
 
   uint64_t Changes() const;
   KeyReadOptions SourceReads() const;
-  bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
+  // Fails if something is missing in Kiwi, unless the operator accepts that.
+  Status CheckComplete() const {
+    return report_->missing() == 0 ? Status() : report_->StopUnlessKeepGoing();
+  }
+  bool AllClose() const { return std::ranges::all_of(feeds_, &Feed::close); }
+  // Feed::Step waits only for its own server, so the wait is short if several feeds take turns.
+  int64_t IdleWaitMs() const { return source_.several() ? 2 : 200; }
   bool follows() const { return options_.forwards_changes(); }
   bool SourceIsBefore(int major, int minor) const;
   bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
   bool SourceIsKvrocks() const { return !InfoField(info_, "kvrocks_version").empty(); }
-  // Returns true if the import leaves out other masters of the source.
-  bool SourceIsShard() const { return in_cluster_ && options_.only_this_node; }
-  // Returns true if all keys in Kiwi come from this import.
-  bool OwnsAllKeys() const { return target_->starts_empty() && !SourceIsShard(); }
 
   const ImportOptions& options_;
   const SourceAddress address_;
@@ -437,67 +270,46 @@ class ServerImport {
   ImportReport* const report_;
   Clock* const clock_;
   SourceCluster source_;
+  ImportPlan plan_;
   ReplicaTracker replicas_;
   Feeds feeds_;  // One for each server whose copy has begun.
   size_t scan_feeds_ = 0;
-  std::optional<SourceFence> fence_;  // Only for --cutover and --unpause.
+  std::optional<SourceFence> fence_;      // Only for --cutover, --dry-run and --unpause.
+  std::optional<Comparison> comparison_;  // Unset with --skip-compare.
   std::unique_ptr<UserCopier> users_;
-  // The addresses and ids by which a later import recognises the source.
-  std::set<std::string> source_names_;
   bool lists_libraries_ = false;
   std::string info_;  // The INFO reply of the server on the command line, from before the import.
   bool in_cluster_ = false;
   bool paused_ = false;
-  int64_t began_ns_ = 0;
+  int64_t poll_due_ns_ = 0;
   uint64_t final_changes_ = 0;
 };
 
 Status ServerImport::Run() {
-  began_ns_ = clock_->MonotonicNs();
   KIWI_RETURN_IF_ERROR(Check());
+  if (options_.dry_run) return {};
+  PrintNote("waiting for the source to send its data");
   target_->SetKeepAlive([this] { KeepAlive(); });
-  Status status;
   for (SourceServer& server : source_.servers()) {
-    if (status.ok()) status = CopyData(&server);
+    KIWI_RETURN_IF_ERROR(CopyData(&server));
     for (SourceServer& idle : source_.servers()) idle.DropClosedConnection();
   }
-  if (status.ok()) status = target_->libraries().Copy();
-  if (status.ok() && follows()) status = Follow();
-  if (status.ok() && follows()) status = Verify();
-  if (status.ok()) status = source_.CheckUnchanged();
-  if (status.ok() && !follows()) {
+  if (follows()) {
+    KIWI_RETURN_IF_ERROR(Follow());
+    KIWI_RETURN_IF_ERROR(Verify());
+  } else {
     report_->Warn(
         std::string("nothing was compared, and later writes to the source are missing") +
         (source_.several() ? ". Keys of slots that moved meanwhile can be missing too" : "") +
         "; only --follow and --cutover compare");
   }
-  // Unless the cutover can still succeed, let the source's pause expire now rather than after
-  // ImportTarget::End, which can take minutes.
-  if (paused_ && (!status.ok() || !Arrived())) fence_->Release();
-  if (const Status ended = target_->End(); status.ok()) status = ended;
-  // Copy the ACL users once more, because CLIENT PAUSE does not block ACL changes.
-  if (status.ok() && follows()) status = UpdateUsers(/*last=*/true);
-  if (status.ok() && users_) status = users_->CopyAll();
-  if (status.ok() && follows() && !options_.cutover) status = CheckReplicas();
-  if (status.ok() && options_.cutover && Arrived()) status = Commit();
-  target_->SetKeepAlive({});
-  const bool finished = status.ok() && follows() && Arrived();
-  if (finished) {
-    // Collect the source's names again: replicas may have attached since Check, and the first PSYNC
-    // changes a master's replication id.
-    source_names_.merge(replicas_.Names());
-    if (fence_) source_names_.merge(fence_->Names());
-    target_->RecordMigration(source_names_);
+  KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
+  KIWI_RETURN_IF_ERROR(options_.cutover ? Commit() : target_->End(/*migrated=*/follows()));
+  // The cutover stands even if this fails, so that only adds to the report.
+  if (const Status copied = users_ ? users_->CopyAll() : Status(); !copied.ok()) {
+    report_->Miss("the user that the import logs in as", std::string(copied.message()));
   }
-  if (status.ok()) target_->Finish();
-  if (!paused_) return status;
-  if (!finished) {
-    fence_->Release();
-    PrintNote(
-        fmt::format("no cutover: this import's short pause of the source ends within {} seconds",
-                    kHoldMs / 1000));
-    return status;
-  }
+  if (!options_.cutover) return {};
   Report({{"cutover", true}});
   PrintEvent("Writes on the source are paused for 24 hours: clients can move to Kiwi",
              {{"event", "clients_can_move"}});
@@ -505,44 +317,38 @@ Status ServerImport::Run() {
       .Run(!options_.no_watch, signals_->stop);
 }
 
+ServerImport::~ServerImport() {
+  target_->SetKeepAlive({});
+  if (!paused_ || !target_->running()) return;
+  PrintNote(
+      fmt::format("no cutover: this import's short pause of the source ends within {} seconds",
+                  kHoldMs / 1000));
+}
+
 Status ServerImport::Unpause() {
   Status found = ReadSourceInfo();
-  if (!in_cluster_ || SourceIsShard()) KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
-  MakeFence(/*whole_cluster=*/false);
-  if (!fence_->recorded()) {
-    KIWI_RETURN_IF_ERROR(found);
-    report_->Warn(
-        "this machine has no record of a cutover from this address, so servers that are not "
-        "connected to the source now may stay paused");
-  }
+  if (!in_cluster_) KIWI_RETURN_IF_ERROR(CheckIsMaster());
+  MakeFence();
   if (found.ok()) found = fence_->Survey(source_.servers());
-  if (in_cluster_ && !SourceIsShard() && !fence_->States().empty())
-    found = fence_->IncludeCluster();
-  // Ignore unreachable servers here. Recall, below, fails if one of them is recorded as paused.
-  if (fence_->recorded() && found.code() == StatusCode::kNetwork) found = {};
-  if (const Status recalled = fence_->Recall(); found.ok()) found = recalled;
-  // If no server can be unpaused, return without touching the Sentinels. Otherwise they would fail
-  // over from a master that is still paused.
-  if (fence_->States().empty())
-    KIWI_RETURN_IF_ERROR(found.WithContext("the source may still be paused"));
-  // With --only-this-node, do not unpause other shards. They may have had their own cutovers, so
-  // their clients may already be writing to Kiwi.
-  if (options_.only_this_node && fence_->HasOutsiders()) {
-    fence_->DropOutsiders();
-    if (fence_->States().empty()) {
-      return {StatusCode::kUnavailable,
-              "cannot tell which servers belong to this one; name a running master"};
-    }
+  if (fence_->States().empty()) {
+    return found.WithContext(
+        "the source may still be paused. If its master is gone, run CLIENT UNPAUSE on the other "
+        "servers, and set down-after-milliseconds back on each Sentinel");
   }
-  std::string plan = "--unpause releases these servers:";
-  for (const auto& server : fence_->States()) plan += " " + server.address.ToString();
-  KIWI_RETURN_IF_ERROR(Confirm(plan, options_.yes || !fence_->HasOutsiders(),
-                               "add --yes, or --only-this-node for one master and its replicas"));
+  if (found.ok() && !SourceIsKiwi()) {
+    replicas_.Track(&source_.first(), info_);
+    found = CheckReplicas();
+  }
+  if (std::ranges::any_of(fence_->States(), &SourceFence::ServerState::has_other_import)) {
+    return {StatusCode::kBusy,
+            "another import, or its watch, would pause the source again; end it first"};
+  }
   if (signals_->stop) return {StatusCode::kAborted, "stopped; the source stays paused"};
   const Status undone = fence_->Undo();
   KIWI_RETURN_IF_ERROR(
       (found.ok() ? undone : found).WithContext("a part of the source may still be paused"));
-  PrintLine("The source is no longer paused");
+  for (const auto& server : fence_->States()) PrintLine("unpaused " + server.address.ToString());
+  PrintLine("The source is no longer paused, except for servers that it does not list");
   report_->Warn(
       "the source is missing everything that clients have written to Kiwi since the cutover");
   return {};
@@ -564,11 +370,11 @@ Status ServerImport::ReadSourceInfo() {
   return {};
 }
 
-void ServerImport::MakeFence(bool whole_cluster) {
+void ServerImport::MakeFence() {
   fence_.emplace(
-      address_,
+      address_.connect,
       SourceFence::Options{
-          .is_kiwi = SourceIsKiwi(), .whole_cluster = whole_cluster, .stop = &signals_->stop},
+          .is_kiwi = SourceIsKiwi(), .whole_cluster = in_cluster_, .stop = &signals_->stop},
       report_);
 }
 
@@ -578,8 +384,8 @@ Status ServerImport::Check() {
   const bool as_default = login.user.empty() || login.user == "default";
   const std::string password = as_default ? login.password : "";
   KIWI_RETURN_IF_ERROR(target_->Connect(password));
-  if (in_cluster_ && !SourceIsShard()) KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
-  ImportNeeds needs{.source = address_.address.ToString(), .is_server = true, .replays = follows()};
+  if (in_cluster_) KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
+  ImportNeeds needs{.replays = follows()};
   for (SourceServer& server : source_.servers()) {
     KIWI_ASSIGN_OR_RETURN(const Value own, in_cluster_ ? server.Ask(0, {"INFO"})
                                                        : Result<Value>(Value{.text = info_}));
@@ -590,23 +396,16 @@ Status ServerImport::Check() {
       needs.keys += keys;
     }
   }
-  std::set<std::string> names = source_names_;
-  // Also check master_replid2, where a promoted or restarted server keeps its previous replication
-  // id.
-  names.insert(InfoField(info_, "master_replid2"));
-  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(names));
-  if (options_.cutover) {
-    MakeFence(/*whole_cluster=*/in_cluster_ && !SourceIsShard());
-    KIWI_RETURN_IF_ERROR(CheckFence());
+  target_->PlanMemory(needs);
+  KIWI_RETURN_IF_ERROR(plan_.PlanTypes(info_, signals_->stop));
+  KIWI_RETURN_IF_ERROR(plan_.PlanSettings(info_));
+  if (options_.cutover || options_.dry_run) {
+    KIWI_RETURN_IF_ERROR(PlanCutover());
   } else if (follows()) {
     KIWI_RETURN_IF_ERROR(CheckReplicas());
   }
+  KIWI_RETURN_IF_ERROR(CheckComplete());
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
-  if (SourceIsShard()) {
-    report_->Warn(
-        "the source belongs to a cluster; each master needs an import of its own, and "
-        "a slot that moves before the last one ends can lose its keys");
-  }
   if (SourceIsKvrocks()) {
     report_->Warn(
         "Kvrocks orders the bits of bitmaps differently, so BITFIELD returns different values in "
@@ -616,21 +415,16 @@ Status ServerImport::Check() {
   const Status listed = FunctionLibraries(&source_, "the source").status();
   if (listed.code() != StatusCode::kInvalidArgument) KIWI_RETURN_IF_ERROR(listed);
   lists_libraries_ = listed.ok();
-  PrintNote("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
-  return {};
+  return follows() ? CheckComplete() : Status();
 }
 
 Status ServerImport::CheckSource(SourceServer* source, const std::string& info) {
-  const std::string stream = InfoField(info, "master_replid");
-  source_names_.insert({source->address().address.ToString(), InfoField(info, "run_id"), stream});
-  source_names_.erase("");
-  bool is_target = target_->LeaderHasStream(stream);
+  bool is_target = false;
   if (SourceIsKiwi()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
-    source_names_.insert(fingerprint);
     is_target = target_->HasFingerprint(fingerprint);
-  } else if (!is_target && InfoField(info, "role") == "slave") {
-    KIWI_ASSIGN_OR_RETURN(is_target, target_->FollowerHasStream(stream));
+  } else if (source->IsReplica(info)) {
+    KIWI_ASSIGN_OR_RETURN(is_target, target_->HasStream(InfoField(info, "master_replid")));
   }
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
@@ -641,9 +435,8 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
         "it follows");
   }
   // Replicas of a Kiwi source are not tracked, because none of them can be promoted in its place.
-  if (follows() && !SourceIsKiwi()) replicas_.Track(source, info);
+  if ((follows() || options_.dry_run) && !SourceIsKiwi()) replicas_.Track(source, info);
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
-  KIWI_RETURN_IF_ERROR(CheckIsMaster(info));
   if (source->IsReplica(info)) {
     report_->Warn("the source is a replica: the import reads and compares only it, not its master");
   }
@@ -651,23 +444,33 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
 }
 
 Status ServerImport::CheckFence() {
-  KIWI_RETURN_IF_ERROR(CannotFence(fence_->Survey(source_.servers())));
-  KIWI_RETURN_IF_ERROR(CannotFence(CheckReplicas()));
-  return CannotFence(fence_->SurveySentinels());
+  KIWI_RETURN_IF_ERROR(fence_->Survey(source_.servers()));
+  KIWI_RETURN_IF_ERROR(CheckReplicas());
+  return fence_->SurveySentinels();
 }
 
+Status ServerImport::PlanCutover() {
+  MakeFence();
+  Status fenced = source_.several() ? Status() : CheckIsMaster();
+  if (fenced.ok()) fenced = CheckFence();
+  report_->Plan("cannot be paused", fenced.ok() ? "nothing" : std::string(fenced.message()));
+  if (fenced.ok()) return plan_.PlanPause();
+  return options_.cutover ? CannotFence(fenced) : Status();
+}
+
+// In a cluster, the fence itself makes sure that it reaches each node that CLUSTER NODES lists.
 Status ServerImport::CheckReplicas() {
-  KIWI_ASSIGN_OR_RETURN(const auto replicas, replicas_.Verify(report_));
+  KIWI_ASSIGN_OR_RETURN(const auto replicas,
+                        replicas_.Verify(/*needs_listed=*/fence_ && !in_cluster_, report_));
   return fence_ ? fence_->Include(replicas) : Status();
 }
 
 Status ServerImport::CheckUsers(const std::string& default_password) {
-  users_ = std::make_unique<UserCopier>(
-      &source_, &target_->pipeline(), OpenUserRecord(target_->cluster_id(), report_),
-      UserCopier::Options{.source_name = address_.address.ToString(),
-                          .default_password = default_password,
-                          .channels_are_open = SourceIsBefore(6, 2)},
-      report_);
+  users_ =
+      std::make_unique<UserCopier>(&source_, &target_->pipeline(),
+                                   UserCopier::Options{.default_password = default_password,
+                                                       .channels_are_open = SourceIsBefore(6, 2)},
+                                   report_);
   KIWI_RETURN_IF_ERROR(users_->Check());
   return source_.several() ? CheckOtherUsers() : Status();
 }
@@ -692,12 +495,9 @@ Status ServerImport::CheckOtherUsers() {
   return {};
 }
 
-Status ServerImport::CheckIsMaster(const std::string& info) const {
-  if ((options_.cutover || options_.unpause) && !SourceIsKiwi() &&
-      InfoField(info, "role") == "slave") {
-    return {StatusCode::kInvalidArgument, "the source is a replica; name its master"};
-  }
-  return {};
+Status ServerImport::CheckIsMaster() const {
+  if (SourceIsKiwi() || InfoField(info_, "role") != "slave") return {};
+  return {StatusCode::kInvalidArgument, "the source is a replica; name its master"};
 }
 
 bool ServerImport::SourceIsBefore(int major, int minor) const {
@@ -717,22 +517,18 @@ KeyReadOptions ServerImport::SourceReads() const {
 
 Status ServerImport::OpenFeed(SourceServer* server) {
   Replayer* const replayer = feeds_.empty() ? &target_->replayer() : target_->AddReplayer();
-  if (source_.several() || options_.only_this_node) replayer->ProtectDatabases();
+  if (source_.several()) replayer->ProtectDatabases();
   FeedContext context{.options = &options_,
                       .stop = &signals_->stop,
                       .server = server,
-                      .index = feeds_.size(),
                       .target = target_,
                       .replayer = replayer,
                       .report = report_,
                       .clock = clock_,
                       .lists_libraries = lists_libraries_,
                       .keep_alive = [this] { KeepAlive(); }};
-  if (in_cluster_ && !SourceIsKiwi()) {
-    KIWI_ASSIGN_OR_RETURN(context.slots, ReadServedSlots(server));
-  }
+  if (in_cluster_ && !SourceIsKiwi()) context.slots = source_.SlotsOf(feeds_.size());
   if (source_.several()) context.label = server->address().address.ToString() + ": ";
-  if (!source_.several()) context.advice = AdviceWhenClose(options_);
   std::string refusal;
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Feed> feed, OpenReplicaFeed(context, &refusal));
   if (feed == nullptr) {
@@ -754,44 +550,88 @@ Status ServerImport::CopyData(SourceServer* server) {
   return feeds_.back()->Copy([this] {
     if (target_->begun()) return Status();
     KIWI_RETURN_IF_ERROR(target_->Begin());
-    if (!OwnsAllKeys()) target_->replayer().ProtectDatabases();
-    if (users_ && target_->starts_afresh()) users_->AllowOverwrite();
+    KIWI_RETURN_IF_ERROR(plan_.CopySettings());
     return users_ ? users_->Copy() : Status();
   });
 }
 
 Status ServerImport::Follow() {
-  constexpr int64_t kUsersIntervalNs = 1'000'000'000;
-  if (target_->conflicts() > 0 && !options_.keep_going) {
-    return {StatusCode::kInvalidArgument,
-            "the source's changes cannot be applied, because some existing keys in Kiwi differ "
-            "from the source. If no client writes to Kiwi yet, start again with --flush"};
-  }
   target_->Summarize();
   // Requests may be repeated only if all feeds are scan feeds. These write whole keys, which is
   // idempotent, whereas replicated commands are not.
   target_->pipeline().SetRepeatable(scan_feeds_ == feeds_.size());
-  // Feed::Step waits only for its own server, so keep the wait short if several feeds take turns.
-  const int64_t wait_ms = source_.several() ? 2 : 200;
-  const auto cutover_is_due = [this] {
-    return options_.cutover && (!options_.follow || signals_->cut_over);
-  };
-  int64_t users_due_ns = 0;
-  for (bool was_close = false; !signals_->stop && !(was_close && cutover_is_due());) {
-    if (const int64_t now_ns = clock_->MonotonicNs(); now_ns >= users_due_ns) {
-      users_due_ns = now_ns + kUsersIntervalNs;
-      KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/false));
-    }
-    for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->Step(wait_ms));
-    const bool close = std::ranges::all_of(feeds_, &Feed::close);
-    if (close && !was_close && source_.several()) {
-      PrintLine("all masters have caught up" + AdviceWhenClose(options_));
-    }
-    if (close && !was_close && JsonEnabled()) PrintEvent("", {{"event", "caught_up"}});
-    was_close = close;
+  while (!signals_->stop && !AllClose()) KIWI_RETURN_IF_ERROR(Step(IdleWaitMs()));
+  if (options_.skip_compare) {
+    report_->Warn("nothing was compared: --skip-compare was given");
+  } else {
+    comparison_.emplace(&source_, &target_->pipeline(), &target_->changed(),
+                        Comparison::Options{.reads = SourceReads(),
+                                            .lists_libraries = lists_libraries_,
+                                            .notes_all_writes = scan_feeds_ == 0,
+                                            .catch_up = [this] { return CatchUp(); },
+                                            .step = [this] { return Step(/*wait_ms=*/0); }},
+                        report_, clock_);
   }
+  KIWI_RETURN_IF_ERROR(Converge());
+  if (JsonEnabled()) PrintEvent("", {{"event", "caught_up"}});
+  return options_.follow ? AwaitSignal() : Status();
+}
+
+Status ServerImport::AwaitSignal() {
+  constexpr int64_t kRestNs = 1'000'000'000;
+  PrintLine(options_.cutover
+                ? fmt::format("Kiwi has caught up: kill -USR1 {} starts the cutover", getpid())
+                : "Kiwi has caught up: stop the writers of the source, press Ctrl-C, and move the "
+                  "clients if the exit code is 0");
+  int64_t round_due_ns = 0;
+  while (!signals_->stop && !(options_.cutover && signals_->cut_over && AllClose())) {
+    KIWI_RETURN_IF_ERROR(Step(IdleWaitMs()));
+    if (!comparison_ || target_->changed().empty() || !AllClose() ||
+        clock_->MonotonicNs() < round_due_ns) {
+      continue;
+    }
+    if (const Status round = comparison_->RunRound(); round.code() != StatusCode::kNetwork) {
+      KIWI_RETURN_IF_ERROR(round);
+    }
+    KIWI_RETURN_IF_ERROR(CheckComplete());
+    round_due_ns = clock_->MonotonicNs() + kRestNs;
+  }
+  return CheckNotStopped();
+}
+
+Status ServerImport::Converge() {
+  constexpr int64_t kShortRoundNs = 200'000'000;
+  constexpr int kSetbacksMax = 3;
+  int64_t shortest_ns = INT64_MAX;
+  for (int setbacks = 0;;) {
+    KIWI_RETURN_IF_ERROR(CheckNotStopped());
+    const int64_t begin_ns = clock_->MonotonicNs();
+    const Status round = comparison_ ? comparison_->RunRound() : CatchUp();
+    const int64_t took_ns = clock_->MonotonicNs() - begin_ns;
+    if (!round.ok() && (round.code() != StatusCode::kNetwork || ++setbacks >= kSetbacksMax))
+      return round;
+    KIWI_RETURN_IF_ERROR(CheckComplete());
+    if (!round.ok()) continue;
+    if (took_ns < kShortRoundNs) return {};
+    if (took_ns > shortest_ns / 10 * 9 && ++setbacks >= kSetbacksMax) {
+      PrintNote(fmt::format("the source changes so many keys that the last round may take {:.1f} s",
+                            static_cast<double>(took_ns) / 1e9));
+      return {};
+    }
+    shortest_ns = std::min(shortest_ns, took_ns);
+  }
+}
+
+Status ServerImport::Step(int64_t wait_ms) {
+  constexpr int64_t kPollIntervalNs = 1'000'000'000;
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  return CatchUp();  // Catching up now keeps a cutover's pause short.
+  if (const int64_t now_ns = clock_->MonotonicNs(); now_ns >= poll_due_ns_) {
+    poll_due_ns_ = now_ns + kPollIntervalNs;
+    replicas_.Poll();
+    KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/false));
+  }
+  for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->Step(wait_ms));
+  return {};
 }
 
 Status ServerImport::CatchUp() {
@@ -817,15 +657,19 @@ Status ServerImport::CheckNotStopped() const {
 
 Status ServerImport::Verify() {
   KIWI_RETURN_IF_ERROR(options_.cutover ? Pause() : ObserveQuiet());
-  KIWI_RETURN_IF_ERROR(Compare());
+  if (comparison_) KIWI_RETURN_IF_ERROR(comparison_->RunLastRound());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  return CheckNoWrites();
+  KIWI_RETURN_IF_ERROR(CheckNoWrites());
+  // Copy the ACL users once more, because CLIENT PAUSE does not block ACL changes.
+  KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/true));
+  if (!options_.cutover) KIWI_RETURN_IF_ERROR(CheckReplicas());
+  return CheckComplete();
 }
 
 Status ServerImport::Pause() {
-  KIWI_RETURN_IF_ERROR(CheckFence());
-  // Catch up on the writes that arrived during CheckFence, so that they do not lengthen the pause.
-  KIWI_RETURN_IF_ERROR(CatchUp());
+  KIWI_RETURN_IF_ERROR(CannotFence(CheckFence()));
+  // Deal with the writes that arrived during CheckFence, so that they do not lengthen the pause.
+  KIWI_RETURN_IF_ERROR(Converge());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   paused_ = true;  // Set before Hold, which may pause some servers even if it fails.
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
@@ -859,8 +703,8 @@ Status ServerImport::CheckNoWrites() {
   return {StatusCode::kAborted,
           paused_
               ? "the source took writes during its pause, so it may take more"
-              : "the source still takes writes, which Kiwi will lack. Start again, with --flush "
-                "unless clients write to Kiwi, and stop the writers before you press Ctrl-C"};
+              : "the source still takes writes, which Kiwi will lack. Start again with --flush, "
+                "and stop the writers before you press Ctrl-C"};
 }
 
 Status ServerImport::CheckPauseHeld() {
@@ -873,82 +717,21 @@ Status ServerImport::CheckPauseHeld() {
 
 Status ServerImport::Commit() {
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  Status status = CheckPauseHeld();
-  if (status.ok()) status = CheckNotStopped();
-  if (status.ok()) {
-    // Announce the 24-hour pause before starting it, so that the operator knows about it even if
-    // this process is killed.
-    PrintNote(
-        "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
-        "import --unpause URL undoes that");
-    // If an earlier cutover has paused the source, Undo must not be called, because it would lift
-    // that pause too.
-    const bool paused_before = fence_->HasEarlierCommit();
-    status = CannotFence(fence_->Commit());
-    // Check again after Commit, because until then the short pause could have lapsed, or a Sentinel
-    // could have promoted a replica.
-    if (status.ok()) status = CheckPauseHeld();
-    if (!status.ok() && (paused_before || !fence_->Undo().ok()))
-      PrintNote("a part of the source may stay paused: see --unpause");
-  }
-  if (status.ok()) return status;
-  fence_->Release();
-  // Late writes may have set held expiry times, so release them again.
-  if (Changes() != final_changes_) (void)target_->End();
+  KIWI_RETURN_IF_ERROR(CheckPauseHeld());
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  // Announce the 24-hour pause before starting it, so that the operator knows about it even if this
+  // process is killed.
+  PrintNote(
+      "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
+      "import --unpause URL undoes that");
+  Status status = CannotFence(fence_->Commit());
+  // Check again after Commit, because until then the short pause could have lapsed, or a Sentinel
+  // could have promoted a replica.
+  if (status.ok()) status = CheckPauseHeld();
+  if (status.ok()) status = target_->End(/*migrated=*/true);
+  if (!status.ok() && !fence_->Undo().ok())
+    PrintNote("a part of the source may stay paused: see --unpause");
   return status;
-}
-
-Status ServerImport::Compare() {
-  if (options_.skip_compare) {
-    report_->Warn("nothing was compared: --skip-compare was given");
-    return {};
-  }
-  constexpr int64_t kShowNs = 2'000'000'000;
-  int64_t shown_ns = clock_->MonotonicNs();
-  const auto show = [&](uint64_t compared) {
-    if (clock_->MonotonicNs() - shown_ns >= kShowNs) {
-      shown_ns = clock_->MonotonicNs();
-      PrintNote(std::to_string(compared) + " keys compared so far");
-    }
-    return CheckNotStopped();
-  };
-  Comparison::Options options{.is_imported = nullptr,
-                              .merges = options_.only_this_node && !OwnsAllKeys(),
-                              .reads = SourceReads(),
-                              .libraries = lists_libraries_ ? &target_->libraries() : nullptr,
-                              .on_page = show};
-  // Allow for the import's lag only if Kiwi started empty. Otherwise a key may hold a client's
-  // write, and the comparison must not expire it early.
-  if (target_->starts_empty()) options.lag_ms_max = (clock_->MonotonicNs() - began_ns_) / 1'000'000;
-  const ImportJournal& journal = target_->journal();
-  if (!options.merges) {
-    options.is_imported = [&](const std::string& key) {
-      return OwnsAllKeys() || journal.MayHaveHad(key);
-    };
-  } else if (journal.resumes()) {
-    options.is_imported = [&](const std::string& key) { return journal.MayHaveHadFromSource(key); };
-  }
-  if (options.merges && !target_->starts_empty()) {
-    report_->Warn(
-        "Kiwi keeps the keys that the source lacks, and lists only those that an import with "
-        "--only-this-node has copied from this address");
-  }
-  Comparison comparison(&source_, &target_->pipeline(), std::move(options), report_, clock_);
-  const uint64_t missing = report_->missing();
-  const Status status = comparison.Run();
-  // Only warn if the source forbids the reads altogether. After any other error, it is unknown
-  // whether the data match.
-  if (status.code() == StatusCode::kInvalidArgument && !comparison.begun()) {
-    report_->Warn("nothing was compared: " + std::string(status.message()));
-    return {};
-  }
-  if (!status.ok()) {
-    return {StatusCode::kAborted,
-            "the comparison did not finish: " + std::string(status.message())};
-  }
-  PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
-                        report_->missing() - missing));
-  return {};
 }
 
 Status ServerImport::UpdateUsers(bool last) {

@@ -1,7 +1,7 @@
-// Imports from a running server, or from all masters of a cluster: first the ACL users and the
-// data, then the ongoing changes. Finally it compares the source with Kiwi. Only a cutover pauses
-// the source for the comparison (docs/decisions/086). With --follow alone, the import must instead
-// verify that the source is no longer taking writes.
+// Imports from a running server, or from all masters of a cluster: first the settings, the ACL
+// users and the data, then the ongoing changes, while it compares the source with Kiwi. A cutover
+// pauses the source for the last changes (docs/decisions/086). With --follow alone, the import must
+// instead verify that the source is no longer taking writes.
 #pragma once
 
 #include "ctl/import/import.h"
@@ -10,9 +10,9 @@
 
 namespace kiwi::ctl {
 
-// Runs the import, or only undoes the pause of a cutover if options.unpause is set. Calls
-// ImportTarget::End even after an error. A stop signal ends the forwarding of changes: a cutover is
-// then abandoned, and any other import proceeds to the comparison.
+// Runs the import, or only undoes the pause of a cutover if options.unpause is set. After an error,
+// Kiwi stays in import mode. A stop signal ends the forwarding of changes: a cutover is then
+// abandoned, and any other import finishes its comparison.
 Status ImportServer(const ImportOptions& options, const SourceAddress& address,
                     const ImportSignals* signals, ImportTarget* target, ImportReport* report,
                     Clock* clock);

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
+#include <map>
 #include <optional>
 #include <sstream>
 #include <thread>
@@ -15,7 +16,9 @@
 
 #include "base/numbers.h"
 #include "base/process.h"
+#include "base/random.h"
 #include "ctl/import/pipeline.h"
+#include "ctl/output.h"
 #include "ctl/shards/topology.h"
 #include "ctl/url.h"
 
@@ -29,6 +32,7 @@ using client::Client;
 using client::Value;
 
 constexpr int64_t kSourceReplyMs = 10'000;
+constexpr int64_t kDumpReplyMs = 600'000;  // The source is silent while it encodes a large value.
 
 bool RefusesConnection(const addrinfo& address) {
   const int fd = socket(address.ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -67,16 +71,47 @@ std::string NamedValue(const std::string& line, char separator, const std::strin
   return {};
 }
 
-std::vector<Member> ListReplicas(const std::string& info) {
-  const ServerIdentity stream = {ServerIdentity::Kind::kStream, InfoField(info, "master_replid")};
-  std::vector<Member> replicas;
-  for (uint64_t i = 0; i < InfoNumber(info, "connected_slaves"); ++i) {
-    const std::string line = InfoField(info, "slave" + std::to_string(i));
-    const Result<Address> address =
-        ParseAddress(NamedValue(line, ',', "ip") + ":" + NamedValue(line, ',', "port"));
-    if (address.ok()) replicas.push_back({*address, stream});
+const std::string& ImportClientName() {
+  static const std::string name = kImportClientPrefix + std::to_string(EntropySeed());
+  return name;
+}
+
+bool IsOtherImport(const std::string& client) {
+  const std::string name = NamedValue(client, ' ', "name");
+  // A master may list the link of a replica that has exited, until it next writes to it.
+  return name.starts_with(kImportClientPrefix) && name != ImportClientName() &&
+         NamedValue(client, ' ', "flags").find('S') == std::string::npos;
+}
+
+client::ConnectOptions SentinelLogin(client::ConnectOptions source_login) {
+  source_login.user.clear();
+  source_login.password = ReadSecretVariable("KIWI_IMPORT_SENTINEL_AUTH");
+  return source_login;
+}
+
+Result<SourceAddress> FindMasterOfSentinel(SourceAddress source, const std::string& master_name) {
+  Result<Value> info = SourceServer(source).Ask(0, {"INFO", "sentinel"});
+  if (info.ok() ? info->error : info.status().code() == StatusCode::kInvalidArgument) {
+    info =
+        SourceServer({source.address, SentinelLogin(source.connect)}).Ask(0, {"INFO", "sentinel"});
   }
-  return replicas;
+  if (!info.ok() || InfoField(info->text, "sentinel_masters").empty()) return source;
+  std::set<std::string> addresses;
+  std::string names;
+  for (uint64_t i = 0; i < InfoNumber(info->text, "sentinel_masters"); ++i) {
+    const std::string master = InfoField(info->text, "master" + std::to_string(i));
+    const std::string name = NamedValue(master, ',', "name");
+    if (master_name.empty() || name == master_name)
+      addresses.insert(NamedValue(master, ',', "address"));
+    names += " " + name;
+  }
+  if (addresses.size() != 1) {
+    return Status(StatusCode::kInvalidArgument,
+                  "the source is a Sentinel; choose one of its masters with --master:" + names);
+  }
+  KIWI_ASSIGN_OR_RETURN(source.address, ParseAddress(*addresses.begin()));
+  PrintNote("the source is a Sentinel, whose master is " + source.address.ToString());
+  return source;
 }
 
 bool NobodyListens(const Address& address) {
@@ -99,7 +134,7 @@ Result<std::unique_ptr<Client>> SourceServer::Connect() const {
       MemberConnection connection,
       ConnectToMember({source_.address, source_.identity}, source_.connect, kSourceReplyMs));
   KIWI_RETURN_IF_ERROR(
-      connection.client->Command({"CLIENT", "SETNAME", kImportClientName}).status());
+      connection.client->Command({"CLIENT", "SETNAME", ImportClientName()}).status());
   return std::move(connection.client);
 }
 
@@ -112,6 +147,7 @@ void SourceServer::DropClosedConnection() {
 
 Result<std::unique_ptr<Client>> SourceServer::TakeConnection() {
   if (client_ == nullptr) return Connect();
+  client_->SetTimeout(kSourceReplyMs);
   return std::move(client_);
 }
 
@@ -144,6 +180,8 @@ Result<Replies> SourceServer::AskOnce(uint64_t db, const std::vector<Command>& c
     KIWI_ASSIGN_OR_RETURN(client_, Connect());
     selected_db_ = 0;
   }
+  const bool dumps = !commands.empty() && commands.back().front() == "DUMP";
+  client_->SetTimeout(dumps ? kDumpReplyMs : kSourceReplyMs);
   Result<Replies> replies = AskInDatabase(client_.get(), &selected_db_, db, commands);
   if (!replies.ok()) client_ = nullptr;
   return replies;
@@ -187,71 +225,50 @@ Result<uint64_t> SourceServer::MasterOffset(std::string_view stream_id) {
 
 // --- ReplicaTracker ---
 
-ReplicaTracker::~ReplicaTracker() {
-  std::vector<std::thread> threads;
-  {
-    const MutexLock lock(mu_);
-    ending_ = true;
-    threads.swap(threads_);
-  }
-  ended_.NotifyAll();
-  for (std::thread& thread : threads) thread.join();
-}
-
 void ReplicaTracker::Track(SourceServer* root, const std::string& info) {
   roots_.push_back(root);
-  const MutexLock lock(mu_);
-  connect_ = root->address().connect;
   Note(info, /*is_root=*/true);
-  threads_.emplace_back(&ReplicaTracker::PollUntilEnd, this, root->address(), /*is_root=*/true);
 }
 
-std::vector<Member> ReplicaTracker::Note(const std::string& info, bool is_root) {
+void ReplicaTracker::Poll() {
+  for (SourceServer* const root : roots_) {
+    const Result<Value> info = root->Ask(0, {"INFO", "replication"});
+    if (info.ok()) Note(info->text, /*is_root=*/true);
+  }
+}
+
+std::vector<Address> ReplicaTracker::Note(const std::string& info, bool is_root) {
   const std::string stream = InfoField(info, "master_replid");
   if (is_root && !InfoField(info, "role").empty()) streams_.insert(stream);
-  if (ending_ || !streams_.contains(stream)) return {};
-  std::vector<Member> listed = ListReplicas(info);
-  for (const Member& replica : listed) {
-    if (std::ranges::count(replicas_, replica.address) > 0) continue;
-    replicas_.push_back(replica.address);
-    threads_.emplace_back(&ReplicaTracker::PollUntilEnd, this,
-                          SourceAddress{replica.address, connect_}, /*is_root=*/false);
+  if (!streams_.contains(stream)) return {};
+  std::vector<Address> listed;
+  for (uint64_t i = 0; i < InfoNumber(info, "connected_slaves"); ++i) {
+    const std::string line = InfoField(info, "slave" + std::to_string(i));
+    const Result<Address> replica =
+        ParseAddress(NamedValue(line, ',', "ip") + ":" + NamedValue(line, ',', "port"));
+    // A replica without a port, such as an import, serves no clients and cannot be promoted.
+    if (!replica.ok()) continue;
+    listed.push_back(*replica);
+    if (std::ranges::count(replicas_, *replica) == 0) replicas_.push_back(*replica);
   }
   return listed;
 }
 
-void ReplicaTracker::PollUntilEnd(const SourceAddress& address, bool is_root) {
-  SourceServer server(address);
-  while (true) {
-    const Result<Value> info = server.Ask(0, {"INFO", "replication"});
-    const MutexLock lock(mu_);
-    if (info.ok()) Note(info->text, is_root);
-    if (!ending_) ended_.WaitFor(mu_, std::chrono::seconds(1));
-    if (ending_) return;
-  }
-}
-
-Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) {
-  std::set<Address> listed;
+Result<std::vector<SourceAddress>> ReplicaTracker::Verify(bool needs_listed, ImportReport* report) {
+  std::multiset<Address> listed;
   std::set<std::string> root_ids;
   for (SourceServer* root : roots_) {
     KIWI_ASSIGN_OR_RETURN(const Value info, root->Ask(0, {"INFO"}));
     root_ids.insert(InfoField(info.text, "run_id"));
-    const MutexLock lock(mu_);
-    for (const Member& member : Note(info.text, /*is_root=*/true)) listed.insert(member.address);
+    for (const Address& address : Note(info.text, /*is_root=*/true)) listed.insert(address);
   }
   root_ids.erase("");
-  run_ids_.insert(root_ids.begin(), root_ids.end());
 
   std::vector<SourceAddress> found;
   std::vector<Address> refusing;
-  for (size_t next = 0;; ++next) {  // replicas_ may grow during the loop.
-    SourceAddress replica;
-    {
-      const MutexLock lock(mu_);
-      if (next == replicas_.size()) break;
-      replica = {replicas_[next], connect_};
-    }
+  std::map<Address, std::string> run_ids;
+  for (size_t next = 0; next < replicas_.size();) {  // Note may append to replicas_.
+    const SourceAddress replica = {replicas_[next++], roots_.front()->address().connect};
     const std::string name = replica.address.ToString();
     const Result<Value> reply = SourceServer(replica).Ask(0, {"INFO"});
     const std::string info = reply.ok() ? reply->text : "";
@@ -267,16 +284,15 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) 
           "; if it was promoted, Kiwi lacks its writes. If it is stopped, keep it stopped");
       continue;
     }
-    const MutexLock lock(mu_);
     if (role != "slave" || !streams_.contains(stream)) {
       return Status(StatusCode::kAborted,
                     (role != "slave" ? "a failover has promoted " + name
                                      : name + " has the data of another master") +
                         ", which may take writes that Kiwi lacks");
     }
-    for (const Member& member : Note(info, /*is_root=*/false)) listed.insert(member.address);
+    for (const Address& address : Note(info, /*is_root=*/false)) listed.insert(address);
     found.push_back(replica);
-    run_ids_.insert(InfoField(info, "run_id"));
+    run_ids[replica.address] = InfoField(info, "run_id");
   }
   for (const Address& address : refusing) {
     if (listed.contains(address)) continue;
@@ -284,15 +300,15 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) 
                                             address.ToString() +
                                             ", which may take writes that Kiwi lacks");
   }
+  if (!needs_listed) return found;
+  std::set<std::string> reached;
+  for (const Address& address : listed) {
+    if (run_ids.contains(address) && reached.insert(run_ids[address]).second) continue;
+    return Status(StatusCode::kMismatch,
+                  "a replica announces the address " + address.ToString() +
+                      ", where it does not accept the source's login, or another server answers");
+  }
   return found;
-}
-
-std::set<std::string> ReplicaTracker::Names() {
-  std::set<std::string> names = run_ids_;
-  const MutexLock lock(mu_);
-  names.insert(streams_.begin(), streams_.end());
-  for (const Address& replica : replicas_) names.insert(replica.ToString());
-  return names;
 }
 
 // --- SourceCluster ---
@@ -323,8 +339,7 @@ Result<ListedNode> ParseListedNode(const std::string& line) {
 Result<std::vector<ListedNode>> ListNodes(SourceServer* server) {
   KIWI_ASSIGN_OR_RETURN(const Value reply, server->Ask(0, {"CLUSTER", "NODES"}));
   if (reply.error) {
-    return Status(StatusCode::kInvalidArgument,
-                  "the source refuses CLUSTER NODES (see --only-this-node): " + reply.text);
+    return Status(StatusCode::kInvalidArgument, "the source refuses CLUSTER NODES: " + reply.text);
   }
   return ParseClusterNodes(reply.text);
 }
@@ -372,19 +387,6 @@ Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text) {
   return nodes;
 }
 
-Result<shards::SlotSet> ReadServedSlots(SourceServer* server) {
-  const Result<std::vector<ListedNode>> nodes = ListNodes(server);
-  if (nodes.status().code() == StatusCode::kInvalidArgument) return shards::SlotSet::All();
-  KIWI_RETURN_IF_ERROR(nodes.status());
-  const auto self = std::ranges::find_if(*nodes, &ListedNode::myself);
-  if (self == nodes->end()) return shards::SlotSet::All();
-  shards::SlotSet slots = shards::SlotSet::All();
-  for (const ListedNode& node : *nodes) {
-    if (!node.myself && node.id != self->master) slots = slots - node.slots;
-  }
-  return slots;
-}
-
 Status SourceCluster::FindMasters(bool is_kiwi) {
   is_kiwi_ = is_kiwi;
   KIWI_ASSIGN_OR_RETURN(std::vector<ListedNode> nodes, ListNodes(&first()));
@@ -392,8 +394,7 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
   const std::string own_master = self == nodes.end() ? "" : self->master;
   std::erase_if(nodes, [](const ListedNode& node) { return node.slots.empty(); });
   if (nodes.empty()) {
-    return {StatusCode::kInvalidArgument,
-            "the source knows no node that serves slots (see --only-this-node)"};
+    return {StatusCode::kInvalidArgument, "the source knows no node that serves slots"};
   }
   if (nodes.size() == 1 && (nodes[0].myself || nodes[0].id == own_master)) {
     slots_ = {nodes[0].slots};

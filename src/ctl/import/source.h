@@ -7,11 +7,9 @@
 #include <set>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <utility>
 #include <vector>
 
-#include "base/mutex.h"
 #include "cluster/shards/core/slots.h"
 #include "ctl/import/report.h"
 #include "ctl/member.h"
@@ -20,9 +18,12 @@
 
 namespace kiwi::ctl {
 
-// The client name of the import's connections, which distinguishes them from application
-// connections.
-inline constexpr char kImportClientName[] = "kiwi-ctl-import";
+// Returns the client name of this process's connections, which tells them from those of
+// applications and of other imports. It begins with kImportClientPrefix.
+inline constexpr char kImportClientPrefix[] = "kiwi-ctl-import-";
+const std::string& ImportClientName();
+// Returns true if this line of CLIENT LIST shows a connection of another import.
+bool IsOtherImport(const std::string& client);
 
 struct SourceAddress {
   Address address;
@@ -34,15 +35,19 @@ struct SourceAddress {
 // which may contain a password.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
 
+// Returns the options for connections to Sentinels. KIWI_IMPORT_SENTINEL_AUTH holds their password,
+// and they use TLS if the source does.
+client::ConnectOptions SentinelLogin(client::ConnectOptions source_login);
+// If a Sentinel answers at the address, returns its master, and otherwise `source` itself.
+// `master_name` may be empty if the Sentinel watches only one master.
+Result<SourceAddress> FindMasterOfSentinel(SourceAddress source, const std::string& master_name);
+
 // Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the
 // server is not running. Blocks for up to a second for each of the host's addresses.
 bool NobodyListens(const Address& address);
 
 // Returns the value of `name` in a line such as "a=1 b=2", or an empty string.
 std::string NamedValue(const std::string& line, char separator, const std::string& name);
-// Returns the replicas in a reply to INFO. Skips those without a port, such as imports: they serve
-// no clients, and cannot be promoted.
-std::vector<Member> ListReplicas(const std::string& info);
 
 // One running server of the source: Redis, Valkey, Kvrocks or a node of Kiwi. Not thread-safe.
 class SourceServer final : public Queryable {
@@ -95,40 +100,29 @@ class SourceServer final : public Queryable {
 // omits replicas of replicas, forgets a replica that disconnects, and keeps one whose link has died
 // silently.
 //
-// Each server has its own thread, which polls that server's replica list once a second, so a server
-// that hangs does not delay the others. Only one thread may call the methods.
+// Not thread-safe.
 class ReplicaTracker {
  public:
-  ReplicaTracker() = default;
-  // Waits for the requests in flight.
-  ~ReplicaTracker();
-
   // Starts tracking the replication tree below `root`, which must outlive the tracker. `info` is
   // the root's INFO reply.
   void Track(SourceServer* root, const std::string& info);
-  // Queries every remembered server, and returns those that are still replicas in the tree. Warns
-  // about those that cannot be queried. Returns kAborted if a server has left the tree, or if it is
-  // no longer listed as a replica and refuses to answer.
-  Result<std::vector<SourceAddress>> Verify(ImportReport* report);
-  // Returns the tree's replication ids, the replicas' addresses, and the run ids that Verify has
-  // seen.
-  std::set<std::string> Names();
+  // Remembers the replicas that the roots list now. Asks no replica, so one that hangs delays
+  // nothing.
+  void Poll();
+  // Queries every remembered server, and returns those that are still replicas in the tree. Returns
+  // kAborted if a server has left the tree, or if it is no longer listed as a replica and refuses
+  // to answer. Warns about other servers that cannot be queried; with `needs_listed`, fails instead
+  // if such a server is still listed.
+  Result<std::vector<SourceAddress>> Verify(bool needs_listed, ImportReport* report);
 
  private:
   // Remembers and returns the replicas in a server's reply to INFO. Returns none if the server is
   // outside the tree.
-  std::vector<Member> Note(const std::string& info, bool is_root) KIWI_REQUIRES(mu_);
-  void PollUntilEnd(const SourceAddress& address, bool is_root);
+  std::vector<Address> Note(const std::string& info, bool is_root);
 
   std::vector<SourceServer*> roots_;
-  std::set<std::string> run_ids_;
-  Mutex mu_;
-  CondVar ended_;
-  client::ConnectOptions connect_ KIWI_GUARDED_BY(mu_);
-  std::set<std::string> streams_ KIWI_GUARDED_BY(mu_);  // Each master_replid that a root has had.
-  std::vector<Address> replicas_ KIWI_GUARDED_BY(mu_);  // Append-only.
-  std::vector<std::thread> threads_ KIWI_GUARDED_BY(mu_);
-  bool ending_ KIWI_GUARDED_BY(mu_) = false;
+  std::set<std::string> streams_;  // Each master_replid that a root has had.
+  std::vector<Address> replicas_;  // Append-only.
 };
 
 // A line of CLUSTER NODES.
@@ -147,9 +141,6 @@ struct ListedNode {
 
 // Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
 Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
-// Returns all slots except those that the server's CLUSTER NODES assigns to other shards. If the
-// server refuses that command, returns all slots.
-Result<shards::SlotSet> ReadServedSlots(SourceServer* server);
 
 // The server that the operator has named, or all masters of its cluster. Commands without keys go
 // to the first server. Not thread-safe.
@@ -167,6 +158,8 @@ class SourceCluster final : public Queryable {
 
   std::deque<SourceServer>& servers() { return servers_; }
   SourceServer& first() { return servers_.front(); }
+  // Returns the slots of servers()[index]. Requires FindMasters.
+  const shards::SlotSet& SlotsOf(size_t index) const { return slots_[index]; }
   bool several() const { return servers_.size() > 1; }
 
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;

@@ -1,163 +1,30 @@
 #include "ctl/import/target.h"
 
-#include <unistd.h>
+#include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <cstdio>
+#include <chrono>
 #include <iterator>
 #include <nlohmann/json.hpp>
-#include <optional>
+#include <sstream>
+#include <thread>
 #include <utility>
 
-#include "base/hash.h"
-#include "base/numbers.h"
+#include "base/random.h"
 #include "base/split_args.h"
-#include "ctl/import/held_expiry.h"
-#include "ctl/import/replayer.h"
+#include "base/text.h"
+#include "ctl/import/key_state.h"
+#include "ctl/import/source.h"
 #include "ctl/output.h"
 #include "ctl/queries.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "net/resp/reply_check.h"
-#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
-
-// --- KeyLoader ---
-
 namespace {
 
-// Existing keys are compared in batches of kBatchBytes. Each key counts as at least kKeyBytesMin.
-constexpr size_t kBatchBytes = size_t{4} << 20;
-constexpr size_t kKeyBytesMin = size_t{8} << 10;
-
-}  // namespace
-
-std::string EntryName(const rdb::FileEntry& entry) {
-  return entry.kind == rdb::FileEntry::Kind::kKey ? KeyName(entry.db, entry.key)
-                                                  : "an entry without a key";
-}
-
-uint64_t KeyLoader::Counts::AllKeys() const {
-  uint64_t all = 0;
-  for (const auto& [db, count] : keys) all += count;
-  return all;
-}
-
-Status KeyLoader::Add(rdb::FileEntry entry) {
-  if (IsEmptyHash(entry.value)) {
-    report_->Warn(EntryName(entry) + " is left out, because it is a hash without fields");
-    return {};
-  }
-  if (entry.expires_at_ms != 0 && options_.hold_expiry) {
-    entry.expires_at_ms = HeldTime(std::max<int64_t>(entry.expires_at_ms, 1));
-  } else if (entry.expires_at_ms != 0 && entry.expires_at_ms <= clock_->WallMs()) {
-    ++counts_.expired;
-    return {};
-  }
-  entry.value = rdb::SealPayload(std::move(entry.value));
-  if (!options_.replace_keys && journal_->MayHaveHad(entry.key)) {
-    // Record the key for this source too. It may be listed only in another source's journal, which
-    // is deleted when that source's import finishes.
-    journal_->Add(ImportJournal::KeyId(entry.key));
-    NoteExisting(entry.db, std::move(entry.key),
-                 {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
-  } else {
-    KIWI_RETURN_IF_ERROR(Restore(std::move(entry)));
-  }
-  return existing_bytes_ < kBatchBytes ? Status() : Flush();
-}
-
-Status KeyLoader::Restore(rdb::FileEntry entry) {
-  if (options_.hold_expiry) HoldFieldExpiries(&entry.value);
-  const std::string ttl = std::to_string(entry.expires_at_ms);
-  const std::string use = std::to_string(std::max(entry.idle_s, entry.frequency));
-  std::vector<std::string_view> command = {"RESTORE", entry.key, ttl, entry.value, "ABSTTL"};
-  if (options_.replace_keys) command.emplace_back("REPLACE");
-  if (entry.idle_s >= 0) command.insert(command.end(), {"IDLETIME", use});
-  if (entry.idle_s < 0 && entry.frequency >= 0) command.insert(command.end(), {"FREQ", use});
-  Pipeline::Request request{
-      .db = entry.db, .db_after = entry.db, .slot = KeySlot(entry.key), .is_key = true};
-  AppendCommand(command, &request.bytes);
-  request.key_ids = {ImportJournal::KeyId(entry.key)};
-  return pipeline_->Send(std::move(request));
-}
-
-Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& error) {
-  if (error.empty()) {
-    ++counts_.keys[request.db];
-    return {};
-  }
-  Command restore = std::move(DecodeCommands(request.bytes).front());
-  if (resp::ErrorCode(error) != "BUSYKEY")
-    return report_->Refuse(KeyName(request.db, restore[1]), error);
-  int64_t at_ms = 0;
-  ParseInt64(restore[2], &at_ms);
-  NoteExisting(request.db, std::move(restore[1]), {std::move(restore[3]), ReleasedTime(at_ms)});
-  return {};
-}
-
-void KeyLoader::NoteExisting(uint64_t db, std::string key, KeyState wanted) {
-  existing_bytes_ += std::max(kKeyBytesMin, key.size() + wanted.payload.size());
-  existing_[db].keys.push_back(std::move(key));
-  existing_[db].wanted.push_back(std::move(wanted));
-}
-
-Status KeyLoader::Flush() {
-  KIWI_RETURN_IF_ERROR(pipeline_->Flush());
-  return CompareExisting();
-}
-
-// Applies HeldTime to the expiry times of keys that already exist in Kiwi with the same value as in
-// the source. Otherwise such a key could expire before a command that extends its TTL arrives
-// (held_expiry.h).
-Status KeyLoader::HoldEqual(uint64_t db, const Existing& existing) {
-  std::vector<std::string> keys;
-  std::vector<const KeyState*> wanted;
-  bool fields = false;
-  for (size_t i = 0; i < existing.keys.size(); ++i) {
-    const bool has_fields = HasExpiringFields(existing.wanted[i].payload);
-    if (existing.wanted[i].expires_at_ms == 0 && !has_fields) continue;
-    fields = fields || has_fields;
-    keys.push_back(existing.keys[i]);
-    wanted.push_back(&existing.wanted[i]);
-  }
-  if (keys.empty()) return {};
-  KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, keys));
-  std::vector<std::string> equal;
-  for (size_t i = 0; i < keys.size(); ++i) {
-    if (Difference(*wanted[i], found[i], /*now_ms=*/0).empty()) equal.push_back(keys[i]);
-  }
-  return equal.empty() ? Status() : HoldExpiries(pipeline_, db, equal, fields);
-}
-
-Status KeyLoader::CompareExisting() {
-  existing_bytes_ = 0;
-  for (const auto& [db, existing] : std::exchange(existing_, {})) {
-    if (options_.hold_expiry) KIWI_RETURN_IF_ERROR(HoldEqual(db, existing));
-    KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, existing.keys));
-    // If commands will be replayed, also compare keys that are about to expire, because the source
-    // may still extend their TTL.
-    const int64_t now_ms = options_.hold_expiry ? 0 : clock_->WallMs();
-    for (size_t i = 0; i < found.size(); ++i) {
-      const std::string difference = Difference(existing.wanted[i], found[i], now_ms);
-      if (difference.empty()) {
-        ++counts_.keys[db];
-        continue;
-      }
-      ++counts_.conflicts;
-      const char* const why = found[i].payload.empty()
-                                  ? "; it was imported earlier, so a client may have deleted it"
-                                  : "; Kiwi keeps its own, which may be newer";
-      report_->Miss(KeyName(db, existing.keys[i]), difference + why + " (see --replace)");
-    }
-  }
-  return {};
-}
-
-// --- ImportTarget ---
-
-namespace {
-
+// With its footer, a value of this size fits the lowest proto-max-bulk-len.
+constexpr size_t kWholeValueBytesMax = (size_t{1} << 20) - 16;
 constexpr int64_t kProgressNs = 2'000'000'000;
 constexpr int64_t kNodeReplyMs = 10'000;
 
@@ -172,34 +39,37 @@ std::string CommandNames(const Pipeline::Request& request) {
   return text + " in database " + std::to_string(request.db);
 }
 
-uint64_t SumOfInfos(const std::vector<std::string>& infos, std::string_view name) {
+// Returns the sum of the shards' limits, or 0 if there is no limit.
+uint64_t MemoryLimit(const std::vector<std::string>& infos) {
   uint64_t sum = 0;
-  for (const std::string& info : infos) sum += InfoNumber(info, name);
+  for (const std::string& info : infos) sum += InfoNumber(info, "maxmemory");
   return sum;
 }
 
-bool MayEvict(const std::string& info) {
-  return InfoNumber(info, "maxmemory") != 0 && InfoField(info, "maxmemory_policy") != "noeviction";
+Pipeline::Request RestoreRequest(const rdb::FileEntry& entry, std::string_view payload) {
+  const std::string ttl = std::to_string(entry.expires_at_ms < 0 ? 1 : entry.expires_at_ms);
+  const std::string use = std::to_string(std::max(entry.idle_s, entry.frequency));
+  std::vector<std::string_view> command = {"RESTORE", entry.key, ttl, payload, "ABSTTL", "REPLACE"};
+  if (entry.idle_s >= 0) command.insert(command.end(), {"IDLETIME", use});
+  if (entry.idle_s < 0 && entry.frequency >= 0) command.insert(command.end(), {"FREQ", use});
+  return RequestOf(entry.db, entry.key, command);
 }
 
-// Identifies each leader's process and term.
-std::set<std::string> Leaderships(const std::vector<std::string>& infos) {
-  std::set<std::string> all;
-  for (const std::string& info : infos) {
-    all.insert(InfoField(info, "run_id") + " " + InfoField(info, "raft_term"));
+Result<bool> ListsOtherImport(Queryable* shard) {
+  KIWI_ASSIGN_OR_RETURN(const Value clients, shard->Ask(0, {"CLIENT", "LIST"}));
+  std::istringstream lines(clients.text);
+  for (std::string line; std::getline(lines, line);) {
+    if (IsOtherImport(line)) return true;
   }
-  return all;
-}
-
-uint64_t CountKeys(const std::vector<std::string>& infos) {
-  uint64_t keys = 0;
-  for (const std::string& info : infos) {
-    for (const auto& [db, count] : KeysByDatabase(info)) keys += count;
-  }
-  return keys;
+  return false;
 }
 
 }  // namespace
+
+std::string EntryName(const rdb::FileEntry& entry) {
+  return entry.kind == rdb::FileEntry::Kind::kKey ? KeyName(entry.db, entry.key)
+                                                  : "an entry without a key";
+}
 
 ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop,
                            ImportReport* report, Clock* clock)
@@ -208,20 +78,20 @@ ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>
       report_(report),
       clock_(clock),
       begin_ns_(clock->MonotonicNs()),
-      journal_(report),
-      pipeline_({.cluster = options.cluster,
-                 .on_answer = [this](const Pipeline::Request& request,
-                                     const std::string& error) { return OnAnswer(request, error); },
-                 .on_second = [this] { OnSecond(); }},
-                clock),
-      loader_(&pipeline_, &journal_, report, clock),
-      libraries_(&pipeline_, report) {
+      id_(std::to_string(EntropySeed() / 2 + 1)),
+      pipeline_(
+          {.cluster = options.cluster,
+           .on_answer = [this](const Pipeline::Request& request,
+                               const std::string& error) { return OnAnswer(request, error); },
+           .on_second = [this] { OnSecond(); },
+           .greeting = {{"CLIENT", "SETNAME", ImportClientName()}, {"IMPORT", "ATTACH", id_}}},
+          clock) {
   AddReplayer();
 }
 
 Replayer* ImportTarget::AddReplayer() {
-  return &replayers_.emplace_back(
-      &pipeline_, std::bind_front(&LibraryCopier::Replay, &libraries_, replayers_.size()), clock_);
+  return &replayers_.emplace_back(&pipeline_, std::bind_front(&ImportTarget::ChangeFunctions, this),
+                                  &changed_);
 }
 
 Status ImportTarget::Connect(const std::string& source_password) {
@@ -233,11 +103,7 @@ Status ImportTarget::Connect(const std::string& source_password) {
   KIWI_RETURN_IF_ERROR(info.status());
   if (info->error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info->text};
   if (InfoField(info->text, "cluster_enabled") == "1") KIWI_RETURN_IF_ERROR(pipeline_.FindShards());
-  KIWI_RETURN_IF_ERROR(
-      pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); }));
-  KIWI_RETURN_IF_ERROR(LockCluster(cluster_id_, &lock_, report_));
-  KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
-  return {};
+  return pipeline_.ForEachPart([this](Queryable* part) { return NoteShard(part); });
 }
 
 bool ImportTarget::NeedsPassword(const std::string& password) const {
@@ -249,36 +115,23 @@ bool ImportTarget::NeedsPassword(const std::string& password) const {
   });
 }
 
-// Records the cluster id, and the shard's fingerprint and followers. ForEachPart may visit a shard
-// twice, so a second call for the same shard does nothing.
-Status ImportTarget::NoteMembers(Queryable* shard) {
+// Records the cluster id, and the shard's fingerprint, followers and INFO.
+Status ImportTarget::NoteShard(Queryable* shard) {
   KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
   if (status.error)
     return {StatusCode::kInvalidArgument, "Kiwi refuses RAFT.STATUS: " + status.text};
-  if (cluster_id_.empty()) cluster_id_ = status["cluster_id"].text;
-  if (!shard_fingerprints_.insert(ClusterFingerprint(status)).second) return {};
+  cluster_id_ = status["cluster_id"].text;
+  shard_fingerprints_.insert(ClusterFingerprint(status));
   std::ranges::move(OtherMembers(status), std::back_inserter(followers_));
+  KIWI_ASSIGN_OR_RETURN(const Value info, shard->Ask(0, {"INFO"}));
+  infos_.push_back(info.text);
   return {};
 }
 
-Result<std::vector<std::string>> ImportTarget::ReadInfos() {
-  std::map<Queryable*, std::string> latest;  // A map, because a shard may be visited twice.
-  KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([&latest](Queryable* part) -> Status {
-    KIWI_ASSIGN_OR_RETURN(const Value info, part->Ask(0, {"INFO"}));
-    if (info.error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info.text};
-    latest[part] = info.text;
-    return {};
-  }));
-  std::vector<std::string> infos;
-  infos.reserve(latest.size());
-  for (auto& [part, info] : latest) infos.push_back(std::move(info));
-  return infos;
-}
-
-bool ImportTarget::starts_empty() const { return options_.flush || CountKeys(infos_) == 0; }
-
-bool ImportTarget::starts_afresh() const {
-  return options_.replace || (starts_empty() && !storage::Exists(MigratedSources().path()));
+uint64_t ImportTarget::keys() const {
+  uint64_t sum = 0;
+  for (const auto& [db, count] : keys_) sum += count;
+  return sum;
 }
 
 uint64_t ImportTarget::commands() const {
@@ -287,13 +140,10 @@ uint64_t ImportTarget::commands() const {
   return sum;
 }
 
-bool ImportTarget::LeaderHasStream(const std::string& id) const {
-  return !id.empty() && std::ranges::any_of(infos_, [&id](const std::string& info) {
-    return InfoField(info, "master_replid") == id;
-  });
-}
-
-Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
+Result<bool> ImportTarget::HasStream(const std::string& id) const {
+  for (const std::string& info : infos_) {
+    if (InfoField(info, "master_replid") == id) return true;
+  }
   for (const Member& follower : followers_) {
     const Result<MemberConnection> connection =
         ConnectToMember(follower, options_.cluster.connect, kNodeReplyMs);
@@ -302,94 +152,120 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
     }
     if (!connection.ok()) continue;
     const Result<Value> info = connection->client->Command({"INFO", "replication"});
-    if (info.ok() && !id.empty() && InfoField(info->text, "master_replid") == id) return true;
+    if (info.ok() && InfoField(info->text, "master_replid") == id) return true;
   }
   return false;
 }
 
-// --yes does not override this check, because a command that is rerun by accident, from the shell
-// history or by a repeated job, would already have that flag.
-Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
-  const StateFile migrated = MigratedSources();
-  const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };
-  const bool will_overwrite = options_.flush || options_.replace;
-  const bool adds_source = options_.only_this_node && !will_overwrite && !names.empty() &&
-                           std::ranges::none_of(names, is_migrated);
-  if (adds_source || !storage::Exists(migrated.path())) return {};
-  return {StatusCode::kInvalidArgument,
-          "a migration to cluster " + cluster_id_ +
-              " has finished, and another import could undo what clients have written since.\n"
-              "  To see which clients have not moved yet, run CLIENT LIST on the source.\n"
-              "  To roll back to the source after a cutover, run kiwi-ctl import --unpause URL.\n"
-              "  To add the keys of another server, use --only-this-node.\n"
-              "  To start again and lose those writes, delete " +
-              migrated.path() + " and use --flush"};
-}
+// --- Entering and leaving import mode ---
 
-void ImportTarget::RecordMigration(const std::set<std::string>& names) {
-  StateFile migrated = MigratedSources();
-  for (const std::string& name : names) {
-    if (!name.empty()) migrated.Add(name);
-  }
-}
-
-void ImportTarget::Finish() {
-  // Keep the journal after a trial run with --only-this-node. The real import cannot use --flush
-  // when it merges several sources, so it needs the journal to find the keys that the source has
-  // deleted since.
-  const bool may_merge_later = options_.only_this_node && needs_.is_server && !needs_.replays;
-  if (begun_ && report_->missing() == 0 && !may_merge_later) journal_.Finish();
-  lock_.Reset();
+void ImportTarget::PlanMemory(const ImportNeeds& needs) const {
+  const auto limit = static_cast<int64_t>(MemoryLimit(infos_));
+  report_->Plan("memory needed",
+                fmt::format("about {} for {} keys; Kiwi's maxmemory is {}",
+                            DescribeSize(static_cast<int64_t>(needs.memory_bytes)), needs.keys,
+                            limit == 0 ? "unlimited" : DescribeSize(limit)));
 }
 
 Status ImportTarget::Check(const ImportNeeds& needs) {
   needs_ = needs;
-  libraries_.Open(cluster_id_, needs.source, /*same_source=*/needs.is_server);
-  KIWI_RETURN_IF_ERROR(FunctionLibraries(&pipeline_, "Kiwi").status());
   for (const uint64_t db : needs.databases) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(db));
-  if (needs.replays) {
-    KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_.Ask(0, {"EVAL", "return 1", "0"}));
-    if (reply.error) {
-      return {StatusCode::kInvalidArgument, "the import needs EVAL in Kiwi: " + reply.text};
-    }
-  }
-  const uint64_t limit = SumOfInfos(infos_, "maxmemory");
-  if (limit != 0 && needs.memory_bytes > limit) {
-    PrintNote("the data take " + std::to_string(needs.memory_bytes) +
-              " bytes in the source, and maxmemory is " + std::to_string(limit) + " in Kiwi");
+  if (const uint64_t limit = MemoryLimit(infos_); limit != 0 && needs.memory_bytes > limit) {
+    PrintNote("the data exceed Kiwi's maxmemory, and nothing is evicted during an import");
     KIWI_RETURN_IF_ERROR(report_->StopUnlessKeepGoing());
   }
-  if (!starts_empty())
-    report_->Warn("Kiwi already has keys, which will be kept (see --flush and --replace)");
-  return ConfirmLoss();
+  return CheckMayOwn();
 }
 
-Status ImportTarget::ConfirmLoss() {
-  if (!options_.flush && !options_.replace) return {};
-  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
-  const uint64_t keys = CountKeys(infos);
-  KIWI_ASSIGN_OR_RETURN(std::string libraries, libraries_.AllowOverwrite());
-  if (keys <= std::exchange(confirmed_keys_, keys) && libraries.empty()) return {};
-  if (!libraries.empty()) libraries = " The source may overwrite these libraries:" + libraries;
-  return Confirm((options_.flush ? "--flush deletes the " : "--replace may overwrite the ") +
-                     std::to_string(keys) + " keys of cluster " + cluster_id_ + " at " +
-                     options_.cluster.nodes.front().ToString() + "." + libraries,
-                 options_.yes, "add --yes if no client has written there");
+Result<std::string> ImportTarget::ReadLatestImport(Queryable* shard, std::string* id) const {
+  KIWI_ASSIGN_OR_RETURN(const Value latest, shard->Ask(0, {"IMPORT", "STATUS"}));
+  if (latest.error) {
+    return Status(StatusCode::kInvalidArgument, "Kiwi refuses IMPORT: " + latest.text);
+  }
+  *id = latest["id"].text;
+  if (latest["state"].text != "running") return latest["state"].text;
+  // The connection of an import that has just been killed stays while its commands are applied.
+  constexpr int kAttempts = 20;
+  for (int attempt = 0; attempt < kAttempts; ++attempt) {
+    KIWI_ASSIGN_OR_RETURN(const bool connected, ListsOtherImport(shard));
+    if (!connected) return latest["state"].text;
+    std::this_thread::sleep_for(std::chrono::milliseconds(100));
+  }
+  return Status(StatusCode::kBusy,
+                "another import into this cluster is running; end it first. If its machine is "
+                "gone, close its connection with CLIENT KILL");
+}
+
+Status ImportTarget::CheckMayOwn() {
+  std::set<std::string> states;
+  KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([&](Queryable* shard) -> Status {
+    std::string id;
+    KIWI_ASSIGN_OR_RETURN(const std::string state, ReadLatestImport(shard, &id));
+    states.insert(state);
+    return {};
+  }));
+  KIWI_ASSIGN_OR_RETURN(const uint64_t keys, CountKeys(&pipeline_));
+  KIWI_ASSIGN_OR_RETURN(const Libraries libraries, FunctionLibraries(&pipeline_, "Kiwi"));
+  // --yes does not override this check, because a command that is rerun by accident, from the shell
+  // history or by a repeated job, would already have that flag.
+  if (states.contains("migrated") && !states.contains("running") && keys > 0) {
+    return {StatusCode::kInvalidArgument,
+            "a migration to cluster " + cluster_id_ +
+                " has finished, and another import would delete what clients have written since.\n"
+                "  To roll back to the source after a cutover, run kiwi-ctl import --unpause URL.\n"
+                "  To start again and lose those writes, run FLUSHALL on every shard"};
+  }
+  const uint64_t items = keys + libraries.size();
+  if (items <= std::exchange(confirmed_items_, items)) return {};
+  const std::string data =
+      fmt::format("the {} keys and {} function libraries of cluster {} at {}", keys,
+                  libraries.size(), cluster_id_, options_.cluster.nodes.front().ToString());
+  if (!options_.flush) {
+    return {StatusCode::kInvalidArgument,
+            "an import needs an empty cluster; add --flush to delete " + data};
+  }
+  return Confirm("--flush deletes " + data + ".", options_.yes || options_.dry_run,
+                 "add --yes if no client has written there");
 }
 
 Status ImportTarget::Begin() {
   KIWI_RETURN_IF_ERROR(CheckStop());
-  KIWI_RETURN_IF_ERROR(ConfirmLoss());
-  if (options_.flush) KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"FLUSHALL"}));
-  // Count the keys again, because a client may have written some since Connect.
-  KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
-  journal_.Open(cluster_id_, needs_.source, /*resume=*/!starts_empty(), needs_.keys);
-  loader_.Configure({.replace_keys = options_.replace, .hold_expiry = needs_.replays});
-  if (starts_afresh()) libraries_.AllowReload();
-  begun_ = true;
+  KIWI_RETURN_IF_ERROR(CheckMayOwn());
+  begun_ = true;  // Set first, because some shards may enter the mode even if the call fails.
+  KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"IMPORT", "BEGIN", id_}));
   shown_ns_ = clock_->MonotonicNs();
+  if (options_.flush) {
+    KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"FLUSHALL"}));
+    return ChangeFunctions({"FUNCTION", "FLUSH"});
+  }
+  KIWI_ASSIGN_OR_RETURN(const uint64_t keys, CountKeys(&pipeline_));
+  if (keys == 0) return {};
+  KIWI_RETURN_IF_ERROR(End(/*migrated=*/false));
+  return {StatusCode::kInvalidArgument, "a client has just written to Kiwi, which must be empty"};
+}
+
+Status ImportTarget::End(bool migrated) {
+  KIWI_RETURN_IF_ERROR(Flush());
+  Command end = {"IMPORT", "END", id_};
+  if (migrated) end.emplace_back("MIGRATED");
+  KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart(end));
+  ended_ = true;
   return {};
 }
+
+Status ImportTarget::EndAbandoned() {
+  KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([this](Queryable* shard) -> Status {
+    std::string id;
+    KIWI_ASSIGN_OR_RETURN(const std::string state, ReadLatestImport(shard, &id));
+    if (state != "running") return {};
+    report_->Warn("the import had not finished, so keys may be missing, outdated or incomplete");
+    return shard->TellEachPart({"IMPORT", "END", id});
+  }));
+  PrintLine("Kiwi is not in import mode, and accepts writes");
+  return {};
+}
+
+// --- Adding data ---
 
 Status ImportTarget::CheckStop() const {
   return *stop_ ? Status(StatusCode::kAborted, "stopped before all data arrived") : Status();
@@ -401,68 +277,110 @@ Status ImportTarget::Add(rdb::FileEntry entry) {
   bytes_ += entry.key.size() + entry.value.size();
   if (!entry.unsupported.empty()) return report_->Refuse(EntryName(entry), entry.unsupported);
   if (!entry.dropped.empty()) report_->Warn(entry.dropped);
-  if (entry.kind != rdb::FileEntry::Kind::kLibrary) return loader_.Add(std::move(entry));
-  return libraries_.Add(replayers_.size() - 1, entry.value);
+  if (entry.kind == rdb::FileEntry::Kind::kLibrary) {
+    return ChangeFunctions({"FUNCTION", "LOAD", std::move(entry.value)});
+  }
+  if (!needs_.replays && entry.expires_at_ms != 0 && entry.expires_at_ms <= clock_->WallMs()) {
+    ++expired_;
+    return {};
+  }
+  return Store(std::move(entry), /*counts=*/true);
 }
 
 Status ImportTarget::Add(Command command) {
   KIWI_RETURN_IF_ERROR(CheckStop());
-  if (commands() == 0) {
-    KIWI_RETURN_IF_ERROR(loader_.Flush());
-    KIWI_RETURN_IF_ERROR(libraries_.Copy());
+  if (pipeline_.repeatable()) {
+    KIWI_RETURN_IF_ERROR(pipeline_.Flush());
     pipeline_.SetRepeatable(false);
   }
   copying_ = true;
   return replayer().Add(std::move(command));
 }
 
-Status ImportTarget::Flush() {
-  KIWI_RETURN_IF_ERROR(loader_.Flush());
-  copying_ = false;
-  return {};
+Status ImportTarget::Replace(rdb::FileEntry entry) {
+  if (!entry.value.empty()) return Store(std::move(entry), /*counts=*/false);
+  return pipeline_.Send(RequestOf(entry.db, entry.key, {"DEL", entry.key}));
 }
 
-Status ImportTarget::End() {
-  copying_ = false;
-  if (!begun_) return {};
-  pipeline_.Abandon();
-  // Release the held expiry times. Keys that Kiwi had before may have them too, left by an import
-  // that was killed.
-  if (needs_.replays || !starts_empty()) KIWI_RETURN_IF_ERROR(ReleaseTimes());
-  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
-  const uint64_t before = SumOfInfos(infos_, "evicted_keys");
-  const uint64_t after = SumOfInfos(infos, "evicted_keys");
-  // Only a leader counts evictions, so the counters are comparable only within one term.
-  if (Leaderships(infos) != Leaderships(infos_) || after < before) {
-    if (std::ranges::any_of(infos_, MayEvict) || std::ranges::any_of(infos, MayEvict)) {
-      report_->Miss("an unknown number of keys",
-                    "Kiwi may have evicted them, and has changed its leader or reset its counters "
-                    "(see maxmemory-policy)");
-    }
-  } else if (after > before) {
-    report_->Miss(std::to_string(after - before) + " keys",
-                  "Kiwi has evicted them (see maxmemory)");
+Status ImportTarget::Store(rdb::FileEntry entry, bool counts) {
+  if (entry.value.size() > kWholeValueBytesMax) return StoreInPieces(std::move(entry), counts);
+  Pipeline::Request request = RestoreRequest(entry, rdb::SealPayload(std::move(entry.value)));
+  request.is_key = counts;
+  return pipeline_.Send(std::move(request));
+}
+
+// A piece must not be applied twice, so after a failover the key starts again with its first piece.
+Status ImportTarget::StoreInPieces(rdb::FileEntry entry, bool counts) {
+  KIWI_RETURN_IF_ERROR(pipeline_.Flush());
+  const std::vector<std::string> pieces = SplitIntoPieces(std::exchange(entry.value, {}));
+  if (pieces.empty()) return report_->Refuse(EntryName(entry), "its value is malformed");
+  const bool repeatable = pipeline_.repeatable();
+  pipeline_.SetRepeatable(false);
+  Status status = SendPieces(entry, pieces);
+  constexpr int kRetries = 3;
+  for (int retry = 0; retry < kRetries && status.code() == StatusCode::kUnknownOutcome; ++retry) {
+    PrintNote("Kiwi has changed its leader; sending " + EntryName(entry) + " again");
+    pipeline_.Abandon();
+    status = SendPieces(entry, pieces);
   }
-  return {};
-}
-
-Status ImportTarget::ReleaseTimes() {
-  const Result<uint64_t> released = ReleaseExpiries(&pipeline_);
-  if (released.ok()) {
-    if (*released > 0) PrintNote(std::to_string(*released) + " expiry times were restored");
+  const std::string error = std::exchange(piece_error_, std::nullopt).value_or("");
+  KIWI_RETURN_IF_ERROR(status);
+  pipeline_.SetRepeatable(repeatable);
+  if (error.empty()) {
+    if (counts) ++keys_[entry.db];
     return {};
   }
-  PrintNote("keys in Kiwi do not expire until you run `kiwi-ctl import --finish`");
-  return released.status();
+  KIWI_RETURN_IF_ERROR(pipeline_.Ask(entry.db, {"DEL", entry.key}).status());
+  return report_->Refuse(EntryName(entry), error);
+}
+
+Status ImportTarget::SendPieces(const rdb::FileEntry& entry,
+                                const std::vector<std::string>& pieces) {
+  piece_error_.emplace();
+  KIWI_RETURN_IF_ERROR(pipeline_.Send(RestoreRequest(entry, pieces.front())));
+  for (size_t i = 1; i < pieces.size() && piece_error_ == ""; ++i) {
+    KIWI_RETURN_IF_ERROR(
+        pipeline_.Send(RequestOf(entry.db, entry.key, {"IMPORT", "APPEND", entry.key, pieces[i]})));
+  }
+  return pipeline_.Flush();
+}
+
+Status ImportTarget::ChangeFunctions(Command command) {
+  const std::string action = command.size() > 1 ? AsciiLower(command[1]) : "";
+  if (action == "load") command = {"FUNCTION", "LOAD", "REPLACE", command.back()};
+  if (action == "restore" && command.size() > 2 && !EqualsLower(command.back(), "flush")) {
+    command = {"FUNCTION", "RESTORE", command[2], "REPLACE"};
+  }
+  KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_.Ask(0, command));
+  if (action == "load" && !reply.error) libraries_.insert(reply.text);
+  if (!reply.error || (action == "delete" && reply.text == "ERR Library not found")) return {};
+  const std::string& code = command.back();
+  return report_->Refuse(
+      action == "load" ? "the library " + code.substr(0, code.find('\n')) : "FUNCTION " + action,
+      reply.text);
+}
+
+Status ImportTarget::Flush() {
+  KIWI_RETURN_IF_ERROR(pipeline_.Flush());
+  copying_ = false;
+  return {};
 }
 
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {
-  if (error.empty() || resp::ErrorCode(error) == "BUSYKEY") {
-    for (const ImportJournal::Id id : request.key_ids) journal_.Add(id);
+  if (error.empty()) {
+    if (request.is_key) ++keys_[request.db];
+    return {};
   }
-  if (pipeline_.idle()) journal_.Flush();
-  if (request.is_key) return loader_.OnAnswer(request, error);
-  return error.empty() ? Status() : report_->Refuse(CommandNames(request), error);
+  // All later writes would fail too, so even --keep-going stops here.
+  if (resp::ErrorCode(error) == "READONLY") return {StatusCode::kInvalidArgument, error};
+  if (piece_error_) {
+    if (piece_error_->empty()) piece_error_ = error;
+    return {};
+  }
+  return report_->Refuse(request.is_key
+                             ? KeyName(request.db, DecodeCommands(request.bytes).front()[1])
+                             : CommandNames(request),
+                         error);
 }
 
 void ImportTarget::OnSecond() {
@@ -470,36 +388,32 @@ void ImportTarget::OnSecond() {
   const int64_t now_ns = clock_->MonotonicNs();
   if (!copying_ || now_ns - shown_ns_ < kProgressNs) return;
   shown_ns_ = now_ns;
-  const uint64_t keys = loader_.counts().AllKeys();
-  std::string line = std::to_string(keys) + " keys";
+  std::string line = std::to_string(keys()) + " keys";
   if (needs_.keys > 0)
-    line += " (" + std::to_string(std::min<uint64_t>(100, keys * 100 / needs_.keys)) + " %)";
+    line += " (" + std::to_string(std::min<uint64_t>(100, keys() * 100 / needs_.keys)) + " %)";
   line += ", " + std::to_string(bytes_ >> 20) + " MB";
   if (commands() > 0) line += ", " + std::to_string(commands()) + " commands";
   PrintNote(line);
 }
 
 void ImportTarget::Summarize() const {
-  const KeyLoader::Counts& counts = loader_.counts();
   std::string details;
-  for (const auto& [db, count] : counts.keys) {
+  for (const auto& [db, count] : keys_) {
     details += (details.empty() ? " (" : ", ") + std::to_string(count) + " in database " +
                std::to_string(db);
   }
   if (!details.empty()) details += ")";
-  if (libraries_.count() > 0)
-    details += " and " + std::to_string(libraries_.count()) + " function libraries";
+  if (libraries_.size() > 0)
+    details += " and " + std::to_string(libraries_.size()) + " function libraries";
   std::string more;
-  if (counts.expired > 0) more += "; " + std::to_string(counts.expired) + " had expired";
+  if (expired_ > 0) more += "; " + std::to_string(expired_) + " had expired";
   if (commands() > 0) more += "; " + std::to_string(commands()) + " commands followed";
   if (report_->missing() > 0) more += "; " + std::to_string(report_->missing()) + " not imported";
-  std::printf("%s keys%s imported in %.1f s%s\n", std::to_string(counts.AllKeys()).c_str(),
-              details.c_str(), static_cast<double>(clock_->MonotonicNs() - begin_ns_) / 1e9,
-              more.c_str());
-  std::fflush(stdout);
-  Report({{"keys", counts.AllKeys()},
-          {"libraries", libraries_.count()},
-          {"expired", counts.expired},
+  PrintLine(fmt::format("{} keys{} imported in {:.1f} s{}", keys(), details,
+                        static_cast<double>(clock_->MonotonicNs() - begin_ns_) / 1e9, more));
+  Report({{"keys", keys()},
+          {"libraries", libraries_.size()},
+          {"expired", expired_},
           {"commands", commands()},
           {"not_imported", report_->missing()}});
 }

@@ -87,7 +87,7 @@ HashWriter::HashWriter(Db& db, std::string_view key)
                   .bytes = static_cast<size_t>(db.keyspace().options().hash_max_listpack_value)}) {}
 
 HashWriter::HashWriter(Db& db, std::string_view key, Type type, const PackedLimits& limits)
-    : edit_(db, key), type_(type), limits_(limits), now_ms_(db.access().now_ms) {
+    : edit_(db, key), type_(type), limits_(limits), now_ms_(db.access().expiry_ms()) {
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == type, "of another type");
 }
 
@@ -428,7 +428,7 @@ bool LiveHash::IsLive(size_t position) const {
   if (position == HashTable::kNotFound) return false;
   const int64_t at_ms = table().ExpiryAt(position);
   db_.NoteField(object_, at_ms);
-  return !HasPassed(at_ms, db_.access().now_ms);
+  return !HasPassed(at_ms, db_.access().expiry_ms());
 }
 
 std::optional<std::string_view> LiveHash::GetInTable(std::string_view field) const {
@@ -453,13 +453,13 @@ uint64_t LiveHash::Scan(uint64_t cursor, size_t count, FunctionRef<void(HashFiel
 
 size_t LiveHash::CountExpired(size_t count_max) const {
   if (!object_.has_expiring_fields()) return 0;
-  return object_.field_expiries()->CountExpired(db_.access().now_ms, count_max);
+  return object_.field_expiries()->CountExpired(db_.access().expiry_ms(), count_max);
 }
 
 LiveFields::LiveFields(const Db& db, const Object& object) : stored_(object) {
   if (!object.has_expiring_fields()) return;
   db.NoteAllFields(object);
-  expired_ = object.field_expiries()->ExpiredPositions(db.access().now_ms);
+  expired_ = object.field_expiries()->ExpiredPositions(db.access().expiry_ms());
 }
 
 HashField LiveFields::At(size_t i) const {

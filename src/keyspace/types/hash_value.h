@@ -166,7 +166,7 @@ class PackedHash {
 // --- live fields ---
 //
 // LiveHash and LiveFields read a hash as clients see it, without the fields that have expired at
-// db.access().now_ms. The key's stripe must be held, and views stay valid until the hash is
+// db.access().expiry_ms(). The key's stripe must be held, and views stay valid until the hash is
 // changed. If a field that they read has expired since then, they report the hash to
 // AccessContext::due.
 

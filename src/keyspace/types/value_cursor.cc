@@ -29,7 +29,7 @@ HashCursor::HashCursor(Keyspace& keyspace, const Object& object, size_t begin, s
 HashCursor::HashCursor(const Db& db, const Object& object, size_t begin, size_t end)
     : HashCursor(db.keyspace(), object, begin, end) {
   db.NoteAllFields(object);
-  now_ms_ = db.access().now_ms;
+  now_ms_ = db.access().expiry_ms();
   const FieldExpiries* const expiries = object.field_expiries();
   if (expiries != nullptr && expiries->first_ms() <= now_ms_) {
     expiries_ = std::make_unique<FieldExpiries>(*expiries);

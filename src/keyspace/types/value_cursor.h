@@ -41,7 +41,7 @@ class HashCursor {
   HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
   HashCursor(Keyspace& keyspace, const Object& object)
       : HashCursor(keyspace, object, 0, HashReader(object).size()) {}
-  // The constructors that take a Db skip the fields that have expired at db.access().now_ms.
+  // The constructors that take a Db skip the fields that have expired at db.access().expiry_ms().
   HashCursor(const Db& db, const Object& object, size_t begin, size_t end);
   HashCursor(const Db& db, const Object& object)
       : HashCursor(db, object, 0, HashReader(object).size()) {}

@@ -91,7 +91,7 @@ def copy_by_rdb(original, file):
     succeeded(subprocess.run([paths.reference("redis-cli"), "-p", str(original.port), "--rdb", file],
                              capture_output=True, timeout=60, check=False))
     copy = Server(NO_SYNC).start()
-    succeeded(ctl("import", file, node=copy, env={"XDG_STATE_HOME": str(file.parent)}))
+    succeeded(ctl("import", file, node=copy))
     return copy
 
 

@@ -17,7 +17,7 @@ from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
 from testing.documents import pattern
-from testing.migration import forget_migration
+from testing.resp import Client
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -54,7 +54,7 @@ class Reader:
         self.redis = redis
         self.ports = ports
         programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
-        self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}", "XDG_STATE_HOME": str(folder)}
+        self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
         self.shells = []
 
     def run(self, command):
@@ -93,7 +93,8 @@ class Reader:
                 client.command("SAVE")
                 shutil.copy(self.redis.folder / "dump.rdb", self.folder)
         if section == "Import files":  # An alternative to the cutover above.
-            forget_migration(self.folder / "kiwi-ctl")
+            with Client(self.ports[7001]) as client:
+                client.pipeline([("FLUSHALL",), ("FUNCTION", "FLUSH")])
 
     def close(self):
         for shell in self.shells:

@@ -64,6 +64,7 @@ ELSEWHERE = {
     "disputed": "cluster/divergence_test.py",
     "fenced": "cluster/identity_test.py",
     "foreign-caller": "cluster/sole_voter_test.py",
+    "importing": "tools/import_mode_test.py",
     "key-source-failed": "durability/encryption_test.py",
     "log-diverged": "cluster/quorum_loss_test.py",
     "needs-recovery": "cluster/identity_test.py",

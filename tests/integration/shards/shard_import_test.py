@@ -8,7 +8,6 @@ import threading
 import pytest
 
 from testing.ctl import RunningImport, ctl, succeeded
-from testing.migration import forget_migration
 from testing.ports import free_port
 from testing.replication import NO_DELAY, source_url
 from testing.resp import RespError, error_of, info, ok, unanswered
@@ -18,8 +17,6 @@ from testing.wait import wait_until
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
 LATE_LIBRARY = LIBRARY.replace("lib", "late").replace("echo", "e")
 HOUR_S = 3600
-
-pytestmark = pytest.mark.usefixtures("journals")
 
 
 @pytest.fixture
@@ -69,7 +66,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     words = ("--follow", "--cutover", "--no-watch", source_url(masters[1]))
     with RunningImport(tmp_path, shards.leader(1), *words) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
-            running.await_line("all masters have caught up")
+            running.await_line("Kiwi has caught up")
             for server in masters:
                 assert server.command("FUNCTION", "LOAD", LATE_LIBRARY) == b"late"
             shards.migrate(0, 1, 0, 6000)
@@ -97,7 +94,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     assert refused.returncode == 1 and "Kiwi is unchanged: the source is migrating slots" in refused.stderr
 
 
-def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, journals, tmp_path):
+def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, tmp_path):
     shards, source = start_shards(2), start_reference(NO_DELAY)
     here, there = shards.key_on(0), shards.key_on(1)
     ok(source.command("MSET", here, 0, there, 0))
@@ -111,8 +108,9 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
     many = [f"many{i}" for i in range(20)]
     words = ("--flush", "--yes", "--follow", source_url(source))
     with RunningImport(tmp_path, shards.leader(0), *words) as running, source.client() as client:
-        running.await_line("less than a second")
+        running.await_line("Kiwi has caught up")
         assert shards.count_keys() == 2
+        assert all("import mode" in shards.command("SET", key, 1) for key in (here, there))
         replies = client.pipeline([
             ("MSET", *(word for key in many for word in ("gone" + key, 1))), ("FLUSHALL",),
             ("MSET", *(word for key in many for word in (key, 1))), ("DEL", *many[:10]),
@@ -121,15 +119,16 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
         assert running.finish() == 0
         running.await_line("12 keys compared, 0 differences")
     assert (shards.command("GET", here), shards.command("GET", there), shards.count_keys()) == (b"1", b"2", 12)
-    forget_migration(journals)
 
     # All shards of Kiwi serve as a source, too.
     single = start_node()
     succeeded(ctl("import", source_url(shards.leader(1)), node=single))
     assert single.command("DBSIZE") == 12
 
+    for index in range(2):
+        ok(shards.leader(index).command("FLUSHALL"))
     with RunningImport(tmp_path, shards.leader(0), *words) as running:
-        running.await_line("commands followed")
+        running.await_line("Kiwi has caught up")
         ok(source.command("RENAME", here, there))
         running.await_line("CROSSSLOT")
         assert running.process.wait(60) == 1
@@ -140,7 +139,7 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
     shards = start_shards(2, nodes=3)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
-            running.await_line("all masters have caught up")
+            running.await_line("Kiwi has caught up")
             for index in (1, 0):
                 leader = shards.leader(index)
                 ok(leader.command("RAFT.TRANSFER_LEADER"))
@@ -156,10 +155,10 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
 def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
     shards = start_shards(2)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
-        running.await_line("all masters have caught up")
+        running.await_line("Kiwi has caught up")
         masters[2].stop()
         assert running.process.wait(60) == 2
-        running.await_line("the others may take writes")
+        running.await_line("may lack its last writes")
 
 
 @pytest.mark.soak
@@ -169,8 +168,7 @@ def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_pat
     ok(reference.command("SAVE"))
     with RunningImport(tmp_path, shards.leader(0), reference.folder / "dump.rdb") as running:
         wait_until("keys arrive", lambda: shards.count_keys() > 0)
-        shards.add_shard()
-        shards.migrate(0, 2, 0, 1000)
+        shards.migrate(0, 1, 0, 1000)
         shards.migrate(1, 0, 9000, 10000)
         assert running.process.wait(240) == 0
         running.await_line("MOVED")
@@ -182,7 +180,7 @@ def test_a_shard_is_not_imported_into_its_own_cluster(start_shards):
     shards = start_shards(2)
     key = shards.key_on(1)
     ok(shards.command("SET", key, "kept"))
-    refused = ctl("import", "--flush", "--only-this-node", source_url(shards.leader(1)), node=shards.leader(0))
+    refused = ctl("import", "--flush", source_url(shards.leader(1)), node=shards.leader(0))
     assert refused.returncode != 0 and "this cluster itself" in refused.stderr, refused
     assert shards.command("GET", key) == b"kept"
 
@@ -220,16 +218,6 @@ def test_all_shards_are_found_without_info(start_shards, node):
 
 
 @pytest.mark.soak
-def test_following_ends_with_the_only_master(start_reference, node, tmp_path):
-    source = start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
-    ok(source.command("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1))
-    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
-        running.await_line("less than a second")
-        source.stop()
-        assert running.process.wait(60) == 0
-
-
-@pytest.mark.soak
 def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_shards, start_reference):
     shards = start_shards(1)
     follower = shards.add_shard(shards.new_cluster(3)).followers()[0]
@@ -238,3 +226,16 @@ def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_sh
     wait_until("the replica follows", lambda: b"master_link_status:up" in replica.command("INFO", "replication"))
     refused = ctl("import", "--flush", source_url(replica), node=shards.leader(0))
     assert refused.returncode != 0 and "a replica of it" in refused.stderr, refused
+
+
+@pytest.mark.slow
+def test_a_shard_that_is_added_meanwhile_fails_the_import(start_shards, start_reference, tmp_path):
+    shards, source = start_shards(1), start_reference(NO_DELAY)
+    with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(source)) as running:
+        running.await_line("Kiwi has caught up")
+        shards.add_shard()
+        shards.migrate(0, 1, key_slot("k"), key_slot("k"))
+        ok(source.command("SET", "k", 1))
+        assert running.wait() != 0 and "its shard was added later" in running.said()
+    succeeded(ctl("import", "--finish", node=shards.leader(1)))
+    ok(shards.command("SET", "other", 1))

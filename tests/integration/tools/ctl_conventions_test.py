@@ -90,7 +90,7 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
 
 
 @pytest.mark.parametrize("tls", [True, False])
-def test_every_subcommand_recognises_a_wrong_choice_of_tls(start_node, journals, tmp_path, tls):
+def test_every_subcommand_recognises_a_wrong_choice_of_tls(start_node, tmp_path, tls):
     """A subcommand that retried instead would outlast the limit of ctl()."""
     at = f"127.0.0.1:{start_node(tls=tls).port}"
     flags, error = ([], "expects TLS; pass --tls") if tls else (["--tls"], "does not use TLS; leave out --tls")
@@ -111,7 +111,7 @@ def test_every_subcommand_recognises_a_wrong_choice_of_tls(start_node, journals,
     assert f"use {needed}:// for the source" in refusal(ctl("import", f"{scheme}://{at}", node=target))
 
 
-def test_log_and_import_report_json(start_node, journals, tmp_path):
+def test_log_and_import_report_json(start_node, tmp_path):
     source, target = start_node(), start_node()
     succeeded(ctl("archive", tmp_path / "archive", "--once", node=source))
     ok(source.command("SET", "key", "value"))

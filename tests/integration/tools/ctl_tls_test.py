@@ -57,7 +57,7 @@ def test_a_certificate_without_tls_is_refused():
         assert refused.returncode == 1 and " need " in refused.stderr, refused
 
 
-def test_an_import_follows_a_tls_source_into_a_tls_node(start_node, journals):
+def test_an_import_follows_a_tls_source_into_a_tls_node(start_node):
     node = start_node(tls=True)
     values = {f"key:{size}": b"v" * size for size in (*range(1, 40_000, 397), 3 << 20)}
     with Server(tls=True) as source, source.client() as writer:
@@ -76,7 +76,7 @@ def test_an_import_follows_a_tls_source_into_a_tls_node(start_node, journals):
     assert node.command("MGET", *values) == [2 * value for value in values.values()]
 
 
-def test_the_source_has_its_own_flags(node, journals):
+def test_the_source_has_its_own_flags(node):
     own = certificates.client()
     with Server(tls=True) as source:
         ok(source.command("SET", "a", 1))

@@ -2,22 +2,19 @@
 import contextlib
 import json
 import os
-import re
 import signal
 import subprocess
 
 import pytest
 
 from testing.cluster import STEADY
-from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded, traced
-from testing.migration import forget_migration, interrupt_cutovers, start_valkey_cluster
+from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.migration import interrupt_cutovers, managed_url, stall_under_pause, start_valkey_cluster
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
 from testing.resp import as_dict, info, ok
 from testing.shards import SLOTS, form_valkey_cluster, key_slot, set_slot
 from testing.wait import wait_until
-
-pytestmark = pytest.mark.usefixtures("journals")
 
 DAY_MS = 24 * 3600_000
 PAUSED = "writes on the source are paused"
@@ -40,19 +37,6 @@ def replica(start_reference, master):
 
 def cut_over(source, node, *words):
     return ctl("import", "--cutover", source_url(source), *words, node=node)
-
-
-def stall_under_pause(running, node):
-    """Keeps a cutover from ending once it has paused its source, because Kiwi takes no writes."""
-    running.await_line("starts the cutover")
-    ok(node.command("CLIENT", "PAUSE", 600_000, "WRITE"))
-    running.start_cutover()
-    running.await_line(PAUSED)
-    wait_until("it waits for Kiwi", lambda: info(node, "clients")["blocked_clients"] == "1")
-
-
-def await_tracked(replica):
-    wait_until("the import polls the replica", lambda: b"name=kiwi-ctl-import" in replica.command("CLIENT", "LIST"))
 
 
 def announce_port(cluster, port):
@@ -109,16 +93,16 @@ def test_a_master_that_announces_the_address_of_another_is_refused(node, start_r
     assert "is not at its address" in refusal(ctl("import", source_url(masters[0]), node=node))
 
 
-def test_a_promoted_replica_takes_no_writes_until_unpause(node, master, replica, start_reference):
+def test_unpause_releases_the_replicas_but_no_promoted_one(node, master, replica, start_reference):
     chained = start_reference()
     follow(chained, replica)
     succeeded(cut_over(master, node))
     ok(chained.command("REPLICAOF", "NO", "ONE"))
-    assert f":{chained.port}" in refusal(ctl("import", "--unpause", source_url(master)))
-    assert holds_writes(chained) and holds_writes(master)
-    succeeded(ctl("import", "--unpause", "--yes", source_url(master)))
+    wait_until("it has left", lambda: info(replica, "replication")["connected_slaves"] == "0")
+    succeeded(ctl("import", "--unpause", source_url(master)))
     ok(master.command("SET", "k", 2))
     wait_until("the replica follows again", lambda: replica.command("GET", "k") == b"2")
+    assert holds_writes(chained)
 
 
 def test_a_replica_that_cannot_be_paused_is_refused(node, master, replica):
@@ -137,16 +121,9 @@ def test_a_pause_that_cannot_be_renewed_fails_the_cutover(node, master, replica,
     with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         stall_under_pause(running, node)
         ok(replica.command("ACL", "SETUSER", "default", "-client|pause"))
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         assert running.wait() == 1 and COMMITTED not in running.said()
     ok(master.command("SET", "k", 2))
-
-
-def test_the_record_is_durable_before_the_long_pause(node, master, tmp_path):
-    command = ctl_command("import", "--cutover", "--no-watch", source_url(master), node=node)
-    assert traced(tmp_path / "trace", command, "-s", "200", "-e", "trace=fsync,write,sendto,sendmsg").returncode == 0
-    before, _ = (tmp_path / "trace").read_text().split(rf"\r\n{DAY_MS}\r\n", 1)
-    assert re.search(rf"fsync\(\d+<[^>]*/kiwi-ctl/[^>]*:{master.port}>", before)
 
 
 def test_shards_without_slots_are_paused(node, start_shards):
@@ -155,14 +132,10 @@ def test_shards_without_slots_are_paused(node, start_shards):
     assert [info(server, "clients")["paused_actions"] for server in shards.servers] == ["write", "write"]
 
 
-def test_unpause_reaches_a_replica_without_its_master(node, master, replica):
+def test_unpause_without_the_master_says_what_to_do(node, master):
     succeeded(cut_over(master, node, "--no-watch"))
     master.stop()
-    ok(replica.command("CONFIG", "SET", "requirepass", "other"))
-    assert refusal(ctl("import", "--unpause", source_url(master))).count("may still be paused") == 1
-    assert replica.client().pipeline([("AUTH", "other"), ("CONFIG", "SET", "requirepass", "")]) == ["OK", "OK"]
-    succeeded(ctl("import", "--unpause", source_url(master)))
-    assert info(replica, "clients")["paused_actions"] == "none"
+    assert "run CLIENT UNPAUSE on the other servers" in refusal(ctl("import", "--unpause", source_url(master)))
 
 
 @pytest.mark.slow
@@ -175,7 +148,6 @@ def test_unreachable_servers_are_named_and_a_quorum_of_them_is_refused(node, mas
     wait_until("it knows the master", lambda: as_dict(second.command("SENTINEL", "MASTER", "mymaster"))["runid"])
     done = cut_over(master, node)
     assert done.returncode == 0 and all(f":{down.port}" in done.stderr for down in (replica, third)), done
-    master.stop()
     succeeded(ctl("import", "--unpause", source_url(master)))
     assert down_after_ms(first) == down_after_ms(second) == 5000
 
@@ -226,7 +198,7 @@ def test_a_long_comparison_starts_no_failover(node, master, replica, tmp_path):
 
         goal = renewals() + 20  # These take twice as long as the Sentinel waits.
         wait_until("the pause continues", lambda: renewals() > goal, pause=0.2)
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         assert running.wait() == 0
     assert "+sdown master" not in sentinel.log.read_text()
 
@@ -238,7 +210,7 @@ def test_the_long_pause_begins_only_after_the_sentinels_are_fenced(node, master,
     with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         stall_under_pause(running, node)
         ok(sentinel.command("ACL", "SETUSER", "default", "-sentinel|set"))
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         assert running.wait() == 1 and "SENTINEL SET failed" in running.said()
     calls = [entry[3] for entry in master.command("SLOWLOG", "GET", -1)]
     assert max(int(call[2]) for call in calls if call[:2] == [b"CLIENT", b"PAUSE"]) < DAY_MS
@@ -246,15 +218,13 @@ def test_the_long_pause_begins_only_after_the_sentinels_are_fenced(node, master,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["write", "failover"])
-def test_an_event_during_the_commit_fails_the_cutover(event, node, master, replica, journals, tmp_path):
-    """A silent Sentinel delays the commit. A stale record of an earlier cutover must not prevent the undo."""
-    journals.mkdir(parents=True, exist_ok=True)
-    (journals / f"fence-127.0.0.1:{master.port}").write_text(f"127.0.0.1:{master.port} {info(master)['run_id']} \n")
+def test_an_event_during_the_commit_fails_the_cutover(event, node, master, replica, tmp_path):
+    """A silent Sentinel delays the commit."""
     silent, *others = start_sentinels(master, 3, down_after=30_000)
     with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         stall_under_pause(running, node)
         silent.pause()
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         running.await_line("pausing the source for 24 hours")
         if event == "write":
             assert master.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "k", 2)]) == ["OK", "OK"]
@@ -267,27 +237,20 @@ def test_an_event_during_the_commit_fails_the_cutover(event, node, master, repli
 
 @contextlib.contextmanager
 def importing(server, slot, owner):
-    """Lets a master accept commands for a slot that it does not serve, as the guide describes."""
+    """Lets a master accept commands for a slot that it does not serve."""
     set_slot(server, slot, "IMPORTING", owner.command("CLUSTER", "MYID"))
     yield lambda *command: ok(server.client().pipeline([("ASKING",), command])[1])
     set_slot(server, slot, "STABLE")
 
 
-def test_keys_of_a_foreign_slot_fail_the_import(node, start_reference, tmp_path):
-    outsider, owner, _, slotless = start_valkey_cluster(start_reference)
+def test_keys_of_a_foreign_slot_fail_the_import(node, start_reference):
+    outsider, owner, _, _ = start_valkey_cluster(start_reference)
     complaint = f":{outsider.port} has keys of slot {key_slot('a')}"
-    with (importing(outsider, key_slot("a"), owner) as ask,
-          RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(outsider)) as running):
-        running.await_line("press Ctrl-C")
+    with importing(outsider, key_slot("a"), owner) as ask:
         ask("SET", "a", "stray")
-        assert running.wait() == 1 and complaint in running.said()
     assert complaint in refusal(cut_over(owner, node, "--skip-compare"))
-    assert node.command("DBSIZE") == 0
     with importing(outsider, key_slot("a"), owner) as ask:
         ask("DEL", "a")
-    with importing(slotless, key_slot("a"), owner) as ask:
-        ask("SET", "a", "stray")
-    assert "has keys of slot" in refusal(ctl("import", "--only-this-node", source_url(slotless), node=node))
     succeeded(cut_over(owner, node))
 
 
@@ -303,10 +266,13 @@ def test_a_failover_before_the_pause_fails_the_cutover(node, master, replica, tm
 
 def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_reference, tmp_path):
     late = start_reference(NO_DELAY)
-    with RunningImport(tmp_path, node, "--follow", "--cutover", "--skip-users", source_url(master)) as running:
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         running.await_line("starts the cutover")
         follow(late, master)
-        await_tracked(late)
+        # The import polls the replicas just before it copies the users.
+        for name in "first", "second":
+            ok(master.command("ACL", "SETUSER", name))
+            wait_until("the user arrives", lambda n=name: node.command("ACL", "GETUSER", n))
         ok(late.command("REPLICAOF", "NO", "ONE"))
         running.start_cutover()
         assert running.wait() == 2 and "a failover has promoted" in running.said()
@@ -316,10 +282,9 @@ def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_r
 @pytest.mark.parametrize("change", ["promoted", "adopted"])
 def test_a_chained_replica_must_stay_in_the_tree(change, cutover, node, master, replica, start_reference, tmp_path):
     chained = start_reference()
+    follow(chained, replica)
     with RunningImport(tmp_path, node, "--follow", *cutover, source_url(master)) as running:
         running.await_line("starts the cutover" if cutover else "press Ctrl-C")
-        follow(chained, replica)
-        await_tracked(chained)
         if change == "promoted":
             ok(chained.command("REPLICAOF", "NO", "ONE"))
         else:
@@ -350,28 +315,6 @@ def test_unpause_after_a_long_pause_starts_no_failover(node, master, replica):
     succeeded(ctl("import", "--unpause", source_url(master)))
     wait_until("the master answers", lambda: ping_age_ms() == 0)
     assert down_after_ms(sentinel) == 5000 and "+sdown master" not in sentinel.log.read_text()
-
-
-@pytest.mark.slow
-def test_unpause_asks_before_it_releases_other_shards(node, start_reference):
-    masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
-    form_valkey_cluster(masters, [(0, 99), (100, SLOTS - 1)])
-    for shard in masters:
-        succeeded(cut_over(shard, node, "--only-this-node", "--no-watch"))
-    assert f":{masters[1].port}" in refusal(ctl("import", "--unpause", source_url(masters[0])))
-    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[0])))
-    assert [info(shard, "clients")["paused_actions"] for shard in masters] == ["none", "write"]
-
-
-def test_unpause_of_one_shard_ignores_the_record_of_the_others(node, start_reference, journals):
-    masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
-    form_valkey_cluster(masters, [(0, 99), (100, SLOTS - 1)])
-    succeeded(cut_over(masters[0], node, "--no-watch"))
-    assert "add --yes" in refusal(ctl("import", "--unpause", source_url(masters[0])))
-    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[0])))
-    assert [info(shard, "clients")["paused_actions"] for shard in masters] == ["none", "write"]
-    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[1])))
-    assert not list(journals.glob("fence-*"))
 
 
 def test_unpause_refuses_during_the_watch(node, master, tmp_path):
@@ -425,19 +368,6 @@ def test_a_replica_that_has_lost_its_link_is_paused(node, master, replica, tmp_p
     assert info(replica, "clients")["paused_actions"] == "write"
 
 
-def test_one_import_runs_at_a_time(node, master, start_reference, tmp_path):
-    with master.client(), RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as first:
-        first.await_line("starts the cutover")
-        first.process.send_signal(signal.SIGSTOP)
-        other = source_url(start_reference(NO_DELAY))
-        for words in (["--flush", "--yes", other], ["--only-this-node", other], ["--finish"]):
-            assert "another import" in refusal(ctl("import", *words, node=node))
-        first.process.send_signal(signal.SIGCONT)
-        first.start_cutover()
-        first.await_line("clients can move")
-        succeeded(ctl("import", "--only-this-node", other, node=node))  # The watch holds no lock.
-
-
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL, *(
     pytest.param(how, marks=pytest.mark.slow) for how in (signal.SIGTERM, signal.SIGHUP))], ids=lambda how: how.name)
 def test_a_signal_under_the_pause_leaves_the_source_serving(how, node, master, tmp_path):
@@ -445,15 +375,15 @@ def test_a_signal_under_the_pause_leaves_the_source_serving(how, node, master, t
         stall_under_pause(running, node)
         running.process.send_signal(how)
         ok(master.command("SET", "k", 2, timeout=20))  # The import still waits for Kiwi.
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         assert running.wait() != 0 and COMMITTED not in running.said()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("source", [{"down_after": 5000}, {"cluster": True}, {"cluster": True, "psync": False}],
                          ids=["sentinel", "cluster", "scan"])
-def test_a_cutover_can_be_interrupted_and_repeated(source, node, start_reference, chance, journals, tmp_path):
-    interrupt_cutovers(start_reference, node, chance, journals, tmp_path, rounds=1, keys=500, **source)
+def test_a_cutover_can_be_interrupted_and_repeated(source, node, start_reference, chance, tmp_path):
+    interrupt_cutovers(start_reference, node, chance, tmp_path, rounds=1, keys=500, **source)
 
 
 def test_ctrl_c_starts_no_cutover(node, master, tmp_path):
@@ -496,47 +426,26 @@ def test_a_restart_of_the_watched_source_is_reported(node, master, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_repeated_cutover_that_fails_leaves_the_first_pause(node, master, journals, tmp_path):
+def test_a_repeated_cutover_that_fails_leaves_the_first_pause(node, master, start_node, tmp_path):
     succeeded(cut_over(master, node))
-    forget_migration(journals)
-    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
-        running.await_line("starts the cutover")
-        ok(node.command("SET", "k", "newer"))
-        running.start_cutover()
-        assert running.wait() == 1
+    other = start_node()
+    with RunningImport(tmp_path, other, "--follow", "--cutover", source_url(master)) as running:
+        stall_under_pause(running, other)
+        running.process.send_signal(signal.SIGINT)
+        other.resume()
+        assert running.wait() == 2
     assert int(info(master, "clients")["paused_timeout_milliseconds"]) > DAY_MS / 2
 
 
-def test_a_repeated_import_destroys_no_newer_data(node, master, journals):
+def test_a_repeated_import_destroys_no_newer_data(node, master):
     succeeded(cut_over(master, node, "--flush"))
     ok(node.command("SET", "k", "newer"))
-    for words in ([], ["--only-this-node"], ["--flush", "--yes"], ["--replace", "--yes"]):
+    for words in ([], ["--flush", "--yes"]):
         assert "has finished" in refusal(cut_over(master, node, *words))
-    forget_migration(journals)  # Another machine has no record.
-    assert "--flush deletes the 1 keys" in refusal(cut_over(master, node, "--flush"))
     assert node.command("GET", "k") == b"newer"
-    succeeded(ctl("import", "--flush", "--yes", source_url(master), node=node))
+    ok(node.command("FLUSHALL"))
+    succeeded(ctl("import", source_url(master), node=node))
     assert node.command("GET", "k") == b"1"
-
-
-def test_a_finished_migration_admits_only_other_nodes(node, master, start_reference, tmp_path):
-    with RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(master)) as running:
-        running.await_line("stop the writers")
-        assert running.finish() == 0
-    assert node.command("DEL", "k") == 1
-    alias = source_url(master).replace("127.0.0.1", "localhost")
-    assert "has finished" in refusal(ctl("import", "--only-this-node", alias, node=node))
-    succeeded(cut_over(start_reference(NO_DELAY), node, "--only-this-node", "--no-watch"))
-    assert node.command("DBSIZE") == 0
-
-
-def test_a_resumed_cutover_lists_the_keys_that_the_source_has_deleted(node, master, tmp_path):
-    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
-        running.await_line("starts the cutover")
-        assert running.finish() == 2
-    assert master.command("DEL", "k") == 1
-    for words in ([], ["--replace", "--yes"]):
-        assert "the key k in database 0: only Kiwi has it" in refusal(cut_over(master, node, *words))
 
 
 def test_users_are_copied_until_the_commit_and_watched_afterwards(node, master, tmp_path):
@@ -545,7 +454,7 @@ def test_users_are_copied_until_the_commit_and_watched_afterwards(node, master, 
             RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         stall_under_pause(running, node)
         assert master.command("ACL", "DELUSER", "revoked") == 1
-        ok(node.command("CLIENT", "UNPAUSE"))
+        node.resume()
         running.await_line("waiting for the clients to move")
         assert node.command("ACL", "USERS") == [b"default"]
         ok(master.command("ACL", "SETUSER", "late"))
@@ -596,5 +505,36 @@ def test_any_node_of_a_cluster_names_it_for_unpause(node, start_reference):
     servers = start_valkey_cluster(start_reference)
     replica = source_url(servers[2])
     succeeded(ctl("import", "--cutover", "--no-watch", replica, node=node))
-    succeeded(ctl("import", "--unpause", "--yes", replica))
+    succeeded(ctl("import", "--unpause", replica))
     assert {info(server, "clients")["paused_actions"] for server in servers} == {"none"}
+
+
+@pytest.mark.parametrize("is_kiwi", [False, True])
+def test_a_slot_that_moves_away_and_back_fails_the_import(is_kiwi, node, start_reference, start_shards, tmp_path):
+    shards = start_shards(2) if is_kiwi else None
+    servers = [shards.leader(0), shards.leader(1)] if is_kiwi else start_valkey_cluster(start_reference)
+    slot = key_slot("b")
+    with RunningImport(tmp_path, node, "--follow", managed_url(servers)) as running:
+        running.await_line("stop the writers")
+        for old, new in (0, 1), (1, 0):
+            if is_kiwi:
+                shards.migrate(old, new, slot, slot)
+                continue
+            old_id, new_id = (servers[i].command("CLUSTER", "MYID") for i in (old, new))
+            set_slot(servers[new], slot, "IMPORTING", old_id)
+            for i in new, old:
+                set_slot(servers[i], slot, "NODE", new_id)
+        assert running.finish() != 0 and "the source is migrating slots" in running.said()
+
+
+@pytest.mark.slow
+def test_a_sentinel_may_be_the_source(node, master, start_reference):
+    [sentinel] = start_sentinels(master, 1, down_after=5000)
+    ok(sentinel.command("SENTINEL", "MONITOR", "other", "127.0.0.1", start_reference().port, 1))
+    ok(sentinel.command("ACL", "SETUSER", "default", ">secret"))
+    words, login = ("import", source_url(sentinel)), {"KIWI_IMPORT_SENTINEL_AUTH": "secret"}
+    assert "choose one of its masters with --master" in refusal(ctl(*words, node=node, env=login))
+    succeeded(ctl(*words, "--cutover", "--master", "mymaster", node=node, env=login))
+    assert node.command("GET", "k") == b"1" and holds_writes(master)
+    succeeded(ctl(*words, "--unpause", "--master", "mymaster", env=login))
+    assert not holds_writes(master)

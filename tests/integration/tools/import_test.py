@@ -12,7 +12,7 @@ import pytest
 
 from testing import redis_diff
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
-from testing.migration import forget_migration, managed_url
+from testing.migration import as_importer, managed_url, stall_under_pause, unread_bytes
 from testing.ports import free_port
 from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
 from testing.resp import encode, info, pairs
@@ -21,8 +21,6 @@ from testing.wait import wait_until
 RECORDED = pathlib.Path(__file__).parent / "recorded"
 OWN_LIBRARY = LIBRARY.replace("=lib", "=own").replace("answer", "own")
 YEAR_2100_MS = 4102444800000
-
-pytestmark = pytest.mark.usefixtures("journals")
 
 
 def url(redis):
@@ -35,13 +33,6 @@ def rdb_file(body):
 
 def missing(said):
     return re.findall(r"not imported: (.*?): ", said)
-
-
-def unread_bytes(server):
-    """Returns how many bytes wait in the kernel for the server's connections."""
-    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    return sum(int(queues.split(":")[1], 16) for _, local, _, state, queues, *_ in rows
-               if local.endswith(f":{server.port:04X}") and state == "01")
 
 
 def write_all_types(redis, seed):
@@ -112,10 +103,8 @@ def test_a_file_is_imported(node, reference, client):
     expect_same_contents(node, reference)
     assert client.command("FCALL", "answer", 0) == 42
 
-    # Once more: what Kiwi has beside goes only if that is asked for.
     client.command("SET", "own", "key")
-    done = ctl("import", path, node=node)
-    assert done.returncode == 0 and "Kiwi already has keys" in done.stderr, done
+    assert "needs an empty cluster" in refusal(ctl("import", path, node=node))
     assert client.command("GET", "own") == b"key"
     done = ctl("import", "--flush", "--yes", path, node=node)
     assert done.returncode == 0 and client.command("GET", "own") is None, done
@@ -278,16 +267,16 @@ def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
     expect_same_contents(node, reference)
 
 
-def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_reference, journals):
+def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_reference):
     reference = start_reference(NO_DELAY)
     source = reference.client()
     source.pipeline([("SET", "k", "v", "EX", 600), ("FUNCTION", "LOAD", LIBRARY),
                      ("ACL", "SETUSER", "app", "on", ">app", "~k*", "+get", "+select|0", "(~o* +set)"),
                      ("CONFIG", "SET", "requirepass", "theirs")])
-    for _ in range(2):  # The second import needs the password that the first has copied.
-        done = ctl("import", "--cutover", "--no-watch", url(reference), env={"KIWI_IMPORT_AUTH": "theirs"}, node=node)
-        assert done.returncode == 0 and "1 keys compared, 0 differences" in done.stdout, done
-        forget_migration(journals)
+    # The cutover needs the password that the rehearsal has copied.
+    for words in ([], ["--cutover", "--no-watch", "--flush", "--yes"]):
+        said = succeeded(ctl("import", *words, url(reference), env={"KIWI_IMPORT_AUTH": "theirs"}, node=node))
+    assert "1 keys compared, 0 differences" in said
     with node.client() as ours, reference.client() as late:
         assert "NOAUTH" in str(ours.command("GET", "k"))
         assert ours.pipeline([("AUTH", "theirs"), ("FCALL", "answer", 0)]) == ["OK", 42]
@@ -318,35 +307,55 @@ def test_an_import_gives_anonymous_clients_no_more_rights(node, client, referenc
     assert done.returncode == 0 and "NOPERM" in node.command("SET", "k", 1), done
 
 
-def test_an_old_journal_does_not_block_the_password(node, client, start_reference):
+def test_the_comparison_lists_what_differs_before_it_pauses(node, start_reference, tmp_path):
     reference = start_reference(NO_DELAY)
-    reference.client().pipeline([("SET", "k", 1), ("CONFIG", "SET", "requirepass", "theirs")])
-    source = url(reference).replace("//", "//:theirs@")
-    client.command("SET", "k", 2)
-    assert ctl("import", "--cutover", source, node=node).returncode == 1
-    assert client.pipeline([("CONFIG", "SET", "requirepass", ""), ("SET", "k", 1)]) == ["OK", "OK"]
-    done = ctl("import", source, node=node)
-    assert done.returncode == 0 and "NOAUTH" in str(node.command("GET", "k")), done
+    reference.client().pipeline([("MSET", "same", 1, "value", 1, "time", 1, "lost", 1), ("XADD", "s", "1-1", "a", 1),
+                                 ("SETRANGE", "large", 2 << 20, "x")])
+    with RunningImport(tmp_path, node, "--follow", "--cutover", url(reference)) as running:
+        running.await_line("starts the cutover")
+        as_importer(node).pipeline([("MSET", "value", 2, "extra", 1), ("EXPIRE", "time", 1000), ("DEL", "lost"),
+                                    ("XGROUP", "CREATE", "s", "g", 0), ("SETRANGE", "large", 5, "y")])
+        reference.command("FLUSHDB", db=5)  # All keys are compared again after that.
+        assert running.wait() == 1 and "are paused" not in running.said()
+    assert sorted(name.split()[2] for name in missing(running.said())) == "extra large lost s time value".split()
 
 
-def test_the_comparison_lists_what_differs_and_ends_the_pause(node, client, start_reference):
+@pytest.mark.parametrize("psync", [True, False])
+def test_after_the_first_round_only_changed_keys_are_read(psync, node, start_reference, tmp_path):
     reference = start_reference(NO_DELAY)
-    reference.client().pipeline([("MSET", "same", 1, "value", 1, "time", 1, "lost", 1), ("XADD", "s", "1-1", "a", 1)])
-    with Import(node, reference, "--cutover", "--no-watch") as run:
-        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
-        client.pipeline([("MSET", "value", 2, "extra", 1), ("EXPIRE", "time", 1000), ("DEL", "lost"),
-                         ("XGROUP", "CREATE", "s", "g", 0)])
-        assert run.cut_over() == 1 and "no cutover" in run.said(), run.said()
-    assert sorted(name.split()[2] for name in missing(run.said())) == ["extra", "lost", "s", "time", "value"]
-    assert reference.command("SET", "again", 1) == "OK"
+    source = reference.client()
+    source.pipeline([("DEBUG", "POPULATE", 2000), ("SET", "moved", 1)])
+    with RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch",
+                       url(reference) if psync else managed_url([reference])) as running:
+        running.await_line("starts the cutover")
+        source.pipeline([("CONFIG", "RESETSTAT"), ("MOVE", "moved", 1), ("SET", "key:7", "new", "EX", 600)])
+        running.start_cutover()
+        assert running.wait() == 0 and "2001 keys compared, 0 differences" in running.said()
+    calls = info(source, "commandstats")
+    assert "cmdstat_scan" not in calls and 3 <= int(re.match(r"calls=(\d+)", calls["cmdstat_dump"])[1]) < 50
+    assert node.command("GET", "moved", db=1) == b"1" and 0 < node.command("TTL", "key:7") <= 600
+
+
+def test_a_large_key_that_changes_is_not_dumped_again(node, start_reference, tmp_path):
+    reference = start_reference(NO_DELAY)
+    source = reference.client()
+    source.command("SETRANGE", "large", 2 << 20, "x")
+    with RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch", url(reference)) as running:
+        running.await_line("starts the cutover")
+        source.pipeline([("CONFIG", "RESETSTAT"), ("APPEND", "large", "y")])
+        running.start_cutover()
+        assert running.wait() == 0
+    calls = info(source, "commandstats")
+    assert "cmdstat_strlen" in calls and "cmdstat_dump" not in calls
 
 
 def test_the_comparison_finds_a_change_that_the_source_does_not_propagate(node, start_reference):
     reference = start_reference(NO_DELAY)
-    reference.command("SET", "bits", "a")
     with Import(node, reference) as run:
         run.wait_close()
-        assert reference.command("BITFIELD", "bits", "OVERFLOW", "FAIL", "SET", "u8", "#6", 256) == [None]
+        replies = reference.client().pipeline([("SET", "bits", "a"),
+                                               ("BITFIELD", "bits", "OVERFLOW", "FAIL", "SET", "u8", "#6", 256)])
+        assert replies == ["OK", [None]]
         assert run.stop() == 1 and missing(run.said()) == ["the key bits in database 0"], run.said()
     assert (reference.command("STRLEN", "bits"), node.command("STRLEN", "bits")) == (7, 1)
 
@@ -362,51 +371,8 @@ def test_a_source_that_refuses_the_checks_is_imported_with_a_warning(node, start
     done = ctl("import", "--skip-users", source, node=node)
     assert done.returncode == 0 and "warning: the source was not checked" in done.stderr, done
     assert 0 < node.command("TTL", "k") <= 600
-    done = ctl("import", source, node=node)
+    done = ctl("import", "--flush", "--yes", source, node=node)
     assert done.returncode == 1 and missing(done.stderr) == ["the users (see --skip-users)"], done
-
-
-@pytest.mark.parametrize("with_source", [False, True])
-def test_a_killed_import_is_finished_without_losing_newer_writes(with_source, node, client, start_reference):
-    reference = start_reference(NO_DELAY)
-    source = reference.client()
-    source.pipeline([("SET", key, 1, "PXAT", YEAR_2100_MS) for key in ("old", "changed", "deleted")] +
-                    [("ACL", "SETUSER", "left", "on", ">left"), ("FUNCTION", "LOAD", LIBRARY)])
-    with Import(node, reference) as run:
-        run.wait_close()
-        source.command("MSET", "old too", 1, "followed", 1)
-        wait_until("Kiwi has answered the write", lambda: source.command("WAIT", 1, 1000) == 1)
-    source.command("SET", "lacking", 1)
-    client.pipeline([("INCR", "changed"), ("DEL", "deleted", "followed"), ("SET", "new", 1, "EX", 10 ** 11),
-                     ("ACL", "DELUSER", "left"), ("FUNCTION", "FLUSH")])
-    for _ in range(2):
-        done = ctl("import", url(reference) if with_source else "--finish", node=node)
-        listed = sorted(name.split()[2] for name in missing(done.stderr))
-        assert (done.returncode, listed) == ((1, ["changed", "deleted", "followed"]) if with_source else (0, [])), done
-    assert client.command("MGET", "old", "changed", "deleted", "followed") == [b"1", b"2", None, None]
-    assert client.command("EXISTS", "lacking") == with_source
-    assert client.pipeline([("ACL", "USERS"), ("FUNCTION", "LIST")]) == [[b"default"], []]
-    assert all(abs(client.command("PEXPIRETIME", key) - YEAR_2100_MS) < 2000 for key in ("old", "changed"))
-    assert client.command("TTL", "new") > 10 ** 10
-
-
-def test_the_times_of_fields_are_held_and_released(node, client, start_node, journals):
-    source = start_node()
-    source.command("HSETEX", "copied", "PXAT", YEAR_2100_MS, "FIELDS", 1, "f", 1)
-    keys = ("copied", "set", "retimed")
-
-    def times():
-        return [client.command("HPEXPIRETIME", key, "FIELDS", 1, "f")[0] for key in keys]
-
-    with Import(node, source) as run:
-        run.wait_close()
-        source.client().pipeline([("HSETEX", "set", "PXAT", YEAR_2100_MS, "FIELDS", 1, "f", 1),
-                                  ("HSET", "retimed", "f", 1),
-                                  ("HPEXPIREAT", "retimed", YEAR_2100_MS, "FIELDS", 1, "f")])
-        wait_until("all times are held", lambda: min(times()) > 10 * YEAR_2100_MS)
-        assert run.stop() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
-    assert all(abs(at_ms - YEAR_2100_MS) < 2000 for at_ms in times())
-    assert list(journals.glob("import-*")) == []
 
 
 @pytest.mark.slow
@@ -479,16 +445,6 @@ def test_a_replica_of_a_follower_is_not_imported_into_its_own_cluster(cluster, s
     assert done.returncode == 1 and "or a replica of it" in done.stderr, done
 
 
-def test_a_flush_in_the_source_spares_the_keys_that_kiwi_had(node, client, start_reference):
-    reference = start_reference(NO_DELAY)
-    client.command("SET", "own", 1)
-    with Import(node, reference) as run:
-        run.wait_close()
-        reference.client().pipeline([("SET", "theirs", 1), ("FLUSHALL",)])
-        assert run.stop() == 1 and "Kiwi's other keys" in run.said(), run.said()
-    assert client.command("GET", "own") == b"1"
-
-
 @pytest.mark.parametrize("write", [None, "INCR", "DEL"])
 def test_following_proves_without_a_pause_that_the_source_is_quiet(write, node, start_reference):
     reference = start_reference(NO_DELAY)
@@ -527,13 +483,13 @@ def test_a_replica_without_its_master_is_never_caught_up(psync, node, start_refe
         running.await_line("compares only it")
 
 
-def test_the_end_of_the_source_completes_nothing(node, start_reference, journals):
+def test_the_end_of_the_source_completes_nothing(node, start_reference):
     master = start_reference(NO_DELAY)
     with Import(node, master) as run:
         run.wait_close()
         master.stop()
         assert run.stop() == 2 and "may lack its last writes" in run.said(), run.said()
-    assert not list(journals.glob("cutover-*"))
+    assert node.command("IMPORT", "STATUS")[1] == b"running"
 
 
 @pytest.mark.parametrize("psync", [True, False])
@@ -572,7 +528,7 @@ def test_a_repeated_import_copies_a_return_to_earlier_rules(node, start_referenc
         wait_until("the change arrives", enabled)
         assert running.finish() == 2
     source.command("ACL", "SETUSER", "support", "off")
-    succeeded(ctl("import", url(source), node=node))
+    succeeded(ctl("import", "--flush", "--yes", url(source), node=node))
     assert not enabled()
 
 
@@ -593,51 +549,37 @@ def test_flush_asks_about_keys_that_come_after_its_check(node, start_reference, 
     assert node.command("GET", "own") == b"1"
 
 
-def test_a_repeated_import_deletes_the_users_and_libraries_that_the_source_has_deleted(node, start_reference):
-    source = start_reference(NO_DELAY)
-    source.client().pipeline([("ACL", "SETUSER", "revoked", "on", ">old"), ("FUNCTION", "LOAD", LIBRARY)])
-    node.client().pipeline([("ACL", "SETUSER", "own"), ("FUNCTION", "LOAD", OWN_LIBRARY)])
-    succeeded(ctl("import", url(source), node=node))
-    source.client().pipeline([("ACL", "DELUSER", "revoked"), ("FUNCTION", "FLUSH")])
-    succeeded(ctl("import", url(source), node=node))
+def test_users_that_only_kiwi_has_are_kept_and_named(node, start_reference):
+    node.command("ACL", "SETUSER", "own")
+    done = ctl("import", url(start_reference(NO_DELAY)), node=node)
+    assert done.returncode == 0 and "Kiwi keeps its user own" in done.stderr, done
     assert node.command("ACL", "USERS") == [b"default", b"own"]
-    assert [pairs(library)[b"library_name"] for library in node.command("FUNCTION", "LIST")] == [b"own"]
 
 
-def test_a_library_is_deleted_however_it_came_and_whenever_it_went(node, start_reference, tmp_path):
+def test_a_password_that_kiwi_gets_during_the_import_stays(node, start_reference, tmp_path):
     source = start_reference(NO_DELAY)
-    with Import(node, source) as run:
-        run.wait_close()
-        source.command("FUNCTION", "LOAD", LIBRARY)
-        wait_until("it arrives", lambda: node.command("FUNCTION", "LIST"))
-        source.command("SET", "k", 1)
-        wait_until("the next write arrives", lambda: node.command("GET", "k"))
-    source.command("CONFIG", "SET", "repl-diskless-sync-delay", 600)
-    with RunningImport(tmp_path, node, url(source)) as running:
-        running.await_line("waiting for the source")
-        source.client().pipeline([("FUNCTION", "DELETE", "lib"), ("CONFIG", "SET", "repl-diskless-sync-delay", 0)])
-        assert running.wait() == 0
-    assert node.command("FUNCTION", "LIST") == []
+    source.command("ACL", "SETUSER", "default", "-flushall")
+    with RunningImport(tmp_path, node, "--follow", url(source)) as running:
+        running.await_line("press Ctrl-C")
+        node.command("ACL", "SETUSER", "default", ">strong")
+        assert running.finish() == 0
+    assert node.client().command("GET", "k").startswith("NOAUTH")
+
+
+def test_a_source_that_counts_its_replicas_is_warned(node, start_reference, tmp_path):
+    source = start_reference({"min-replicas-to-write": 1})
+    with RunningImport(tmp_path, node, "--follow", url(source)) as running:
+        running.await_line("raise min-replicas-to-write")
 
 
 def test_flush_asks_before_it_overwrites_a_library(node, start_reference):
     source = start_reference(NO_DELAY)
     source.command("FUNCTION", "LOAD", LIBRARY)
     node.command("FUNCTION", "LOAD", LIBRARY.replace("42", "43"))
-    assert "these libraries: lib" in refusal(ctl("import", "--flush", url(source), node=node))
+    assert "the 0 keys and 1 function libraries" in refusal(ctl("import", "--flush", url(source), node=node))
     assert node.command("FCALL", "answer", 0) == 43
     succeeded(ctl("import", "--flush", "--yes", url(source), node=node))
     assert node.command("FCALL", "answer", 0) == 42
-
-
-def test_the_journal_covers_keys_that_change_their_database(node, start_reference):
-    source = start_reference(NO_DELAY)
-    source.client().pipeline([("SET", "stays", 1), ("SET", "session", 1)])
-    with Import(node, source) as run:
-        run.wait_close()
-        source.command("MOVE", "session", 1)
-        wait_until("it arrives", lambda: node.command("DEL", "session", db=1))
-    assert missing(refusal(ctl("import", url(source), node=node))) == ["the key session in database 1"]
 
 
 def test_a_refusal_by_kiwi_fails_the_comparison(node, start_reference):
@@ -660,7 +602,7 @@ def test_the_stream_of_a_replica_begins_in_its_current_database(node, start_refe
     assert node.command("GET", "k") is None
 
 
-@pytest.mark.parametrize("psync, command", [(True, "acl"), (True, "info"), (True, "exists"), (False, "function")])
+@pytest.mark.parametrize("psync, command", [(True, "acl"), (True, "info"), (True, "dump"), (False, "function")])
 def test_a_refusal_after_the_start_fails_the_import(psync, command, node, start_reference, tmp_path):
     source = start_reference(NO_DELAY)
     source.client().pipeline([("SET", "k", 1), ("FUNCTION", "LOAD", LIBRARY)])
@@ -669,48 +611,18 @@ def test_a_refusal_after_the_start_fails_the_import(psync, command, node, start_
         source.command("ACL", "SETUSER", "tenant", "+@all")
     with RunningImport(tmp_path, node, "--follow", address) as running:
         running.await_line("stop the writers")
-        source.command("ACL", "SETUSER", "tenant", f"-{command}")
+        source.client().pipeline([("ACL", "SETUSER", "tenant", f"-{command}"), ("SET", "k", 2)])
         assert running.finish() != 0 and "NOPERM" in running.said()
-    assert node.command("FCALL", "answer", 0) == 42
+    assert len(node.command("FUNCTION", "LIST")) == 1
 
 
-def test_the_journal_outlasts_a_change_of_members_and_another_import(cluster, start_reference):
-    node, source, other = cluster.leader(), start_reference(NO_DELAY), start_reference(NO_DELAY)
-    source.client().pipeline([("MSET", "k", 1, "session", 1), ("ACL", "SETUSER", "revoked", "on", ">old")])
-    with Import(node, source) as run:
-        run.wait_close()
-    assert node.client().pipeline([("DEL", "session"), ("ACL", "DELUSER", "revoked")]) == [1, 1]
-    succeeded(ctl("remove", "--yes", cluster.followers()[0].id, node=node))
-    succeeded(ctl("import", url(other), node=node))
-    assert missing(refusal(ctl("import", url(source), node=node))) == ["the key session in database 0"]
-    assert node.command("ACL", "USERS") == [b"default"]
-
-
-def test_replayed_commands_spare_the_libraries_and_scripts_of_kiwi(node, client, tmp_path):
-    def replay(*commands):
-        (tmp_path / "appendonly.aof").write_bytes(b"".join(encode(*command) for command in commands))
-        return ctl("import", tmp_path / "appendonly.aof", node=node)
-
-    def dump(code):
-        return client.pipeline([("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", code), ("FUNCTION", "DUMP")])[-1]
-
-    changed = OWN_LIBRARY.replace("42", "43")
-    theirs, clashing, _ = dump(LIBRARY), dump(changed), dump(OWN_LIBRARY)
-    script = client.command("SCRIPT", "LOAD", "return 1")
-    for words in (["LOAD", "REPLACE", changed], ["RESTORE", clashing, "REPLACE"]):
-        assert missing(refusal(replay(["FUNCTION", *words]))) == ["the library own"]
-    for words in (["FLUSH"], ["DELETE", "own"], ["RESTORE", theirs, "FLUSH"]):
-        assert "Kiwi keeps its library own" in replay(["FUNCTION", *words]).stderr
-    client.command("FUNCTION", "DELETE", "lib")
-    succeeded(replay(("FUNCTION", "RESTORE", theirs), ("FUNCTION", "DELETE", "lib"), ("SCRIPT", "FLUSH")))
-    assert client.pipeline([("FCALL", "own", 0), ("EVALSHA", script, 0)]) == [42, 1]
-
-
-def test_the_empty_hash_of_redis_6_2_is_left_out(node, tmp_path):
-    path = tmp_path / "dump.rdb"
-    path.write_bytes(rdb_file(b"\x0d\1h\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"))
-    done = ctl("import", path, node=node)
-    assert done.returncode == 0 and "a hash without fields" in done.stderr, done
+def test_function_commands_may_come_twice(node, client, tmp_path):
+    """Each master of a cluster sends them."""
+    dump = client.pipeline([("FUNCTION", "LOAD", OWN_LIBRARY), ("FUNCTION", "DUMP"), ("FUNCTION", "FLUSH")])[1]
+    commands = [("LOAD", LIBRARY), ("RESTORE", dump), ("DELETE", "lib")]
+    (tmp_path / "appendonly.aof").write_bytes(b"".join(2 * encode("FUNCTION", *command) for command in commands))
+    succeeded(ctl("import", tmp_path / "appendonly.aof", node=node))
+    assert [pairs(library)[b"library_name"] for library in client.command("FUNCTION", "LIST")] == [b"own"]
 
 
 def test_a_mistyped_url_is_not_repeated():
@@ -724,18 +636,14 @@ def test_a_replica_cannot_be_cut_over(node, start_reference):
     assert done.returncode == 1 and "name its master" in done.stderr, done
 
 
-def test_a_write_after_the_comparison_fails_the_cutover(node, client, start_reference):
+def test_a_write_during_the_pause_fails_the_cutover(node, start_reference, tmp_path):
     reference = start_reference(NO_DELAY)
-    reference.command("SET", "k", 1)
-    with Import(node, reference, "--cutover", "--no-watch") as run:
-        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
-        client.command("CLIENT", "PAUSE", 600000, "WRITE")
-        run.process.send_signal(signal.SIGUSR1)
-        wait_until("it releases the expiry times", lambda: info(node, "clients")["blocked_clients"] == "1")
-        assert reference.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "late", 1, "EX", 600)]) == ["OK", "OK"]
-        client.command("CLIENT", "UNPAUSE")
-        assert run.process.wait(60) == 2 and "took writes during its pause" in run.said(), run.said()
-    assert client.command("TTL", "late") <= 600 and reference.command("SET", "again", 1) == "OK"
+    with RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch", url(reference)) as running:
+        stall_under_pause(running, node)
+        assert reference.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "late", 1)]) == ["OK", "OK"]
+        node.resume()
+        assert running.wait() == 2 and "took writes during its pause" in running.said()
+    assert reference.command("SET", "again", 1) == "OK" and "import mode" in node.command("SET", "k", 1)
 
 
 def test_a_source_that_a_failover_has_demoted_is_not_cut_over(node, start_reference):
@@ -791,7 +699,7 @@ def test_the_folder_of_an_aof_is_imported(preamble, node, start_reference):
     assert done.returncode == 0, done
     expect_same_contents(node, reference.start())
     done = ctl("import", folder, node=node)
-    assert done.returncode == 1 and "Kiwi is unchanged: Kiwi already has keys" in done.stderr, done
+    assert done.returncode == 1 and "Kiwi is unchanged: an import needs an empty cluster" in done.stderr, done
 
 
 def test_an_aof_is_checked_first_and_its_torn_end_is_listed(node, client, tmp_path):

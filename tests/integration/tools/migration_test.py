@@ -3,24 +3,26 @@ import contextlib
 import functools
 import os
 import signal
+import socket
 import subprocess
+import threading
 import time
 
 import pytest
 
-from testing import paths, redis_diff
-from testing.ctl import RunningImport, ctl, ctl_command, refusal
-from testing.migration import SIGNALS, expect_all_writes, forget_migration, interrupt_cutovers, start_counters
+from testing import certificates, paths, redis_diff
+from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.migration import SIGNALS, expect_all_writes, interrupt_cutovers, start_counters
 from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, first_difference, follow, random_commands,
                                  replicated_part, source_url)
-from testing.resp import info
+from testing.resp import info, ok
 from testing.server import ConfiguredServer, Reference
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 HOUR_MS = 3600_000
 FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
 
-pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("journals")]
+pytestmark = pytest.mark.soak
 
 
 def start_peer(peer, args=None):
@@ -130,7 +132,6 @@ def test_a_live_migration_loses_nothing(peer, forbidden, start_cluster, seed, ch
     writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "resetchannels", "&news", "+@read", "-keys")
     writer.call("ACL", "SETUSER", "app", "(~log +set)")  # Redis 6 has no selectors.
     writer.call("ACL", "SETUSER", "app", "-@search", "+vadd")  # Only Redis 8 may know these.
-    assert writer.call("CONFIG", "SET", "notify-keyspace-events", "EA") == "+OK"
     assert writer.call("ACL", "SETUSER", "default", *forbidden.split()) == "+OK"
 
     # Valkey 9.1 can hang on a pipeline that continues after a blocking command (valkey-io/valkey#4531).
@@ -178,8 +179,8 @@ def test_a_live_migration_loses_nothing(peer, forbidden, start_cluster, seed, ch
     pytest.param("valkey", {"cluster": True}, id="cluster"),
     pytest.param("redis", {"psync": False}, id="scan"),
     pytest.param("valkey", {"cluster": True, "psync": False}, id="scanned-cluster")])
-def test_an_interrupted_cutover_loses_no_write_and_freezes_no_source(peer, source, node, chance, journals, tmp_path):
-    interrupt_cutovers(functools.partial(start_peer, peer), node, chance, journals, tmp_path, rounds=20, keys=10_000,
+def test_an_interrupted_cutover_loses_no_write_and_freezes_no_source(peer, source, node, chance, tmp_path):
+    interrupt_cutovers(functools.partial(start_peer, peer), node, chance, tmp_path, rounds=20, keys=10_000,
                        **source)
 
 
@@ -210,7 +211,7 @@ def read_as_kvrocks_allows(client):
     return values
 
 
-def test_a_migration_from_kvrocks_loses_nothing(node, chance, journals, tmp_path):
+def test_a_migration_from_kvrocks_loses_nothing(node, chance, tmp_path):
     """Kvrocks can neither pause nor notify, so an import must fail while it still takes writes."""
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder,
@@ -233,7 +234,7 @@ def test_a_migration_from_kvrocks_loses_nothing(node, chance, journals, tmp_path
             counter.await_progress()
 
     with RunningImport(tmp_path, node, "--follow", "--flush", "--yes", url) as running:
-        write_until(running, "caught up")
+        write_until(running, "stop the writers")
         for _ in range(200):
             write_to_kvrocks(writer, chance)
         for counter in counters:
@@ -244,7 +245,7 @@ def test_a_migration_from_kvrocks_loses_nothing(node, chance, journals, tmp_path
     ours, theirs = read_as_kvrocks_allows(redis_diff.Client(node.port, 2)), read_as_kvrocks_allows(writer)
     assert ours == theirs, first_difference(ours, theirs)
 
-    forget_migration(journals)
+    node.command("FLUSHALL")
     assert source.command("PFADD", "visitors", 1) == 1
     assert "cannot import the type hyperloglog" in refusal(ctl("import", "--flush", "--yes", url, node=node))
 
@@ -262,15 +263,16 @@ def test_redis_6_may_claim_a_deleted_entry(node, tmp_path):
     assert [entry[:2] for entry in node.command("XPENDING", "x", "g", "-", "+", 9)] == [[b"2-1", b"b"]]
 
 
-def test_the_comparison_with_redis_6_leaves_the_times_that_clients_have_set(node, tmp_path):
+def test_the_comparison_with_redis_6_corrects_late_expiry_times(node, tmp_path):
     source = start_peer("redis-6.2", NO_DELAY)
-    source.client().pipeline([("SET", key, 1, "EX", 100) for key in ("extended", "late")])
     with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
         running.await_line("stop the writers")
-        node.client().pipeline([("SET", "session", 1, "EX", 3600), ("EXPIRE", "extended", 3600)])
-        node.command("PEXPIREAT", "late", node.command("PEXPIRETIME", "late") + HOUR_MS)  # Still held, as after a lag.
-        assert running.finish() == 1 and "2 differences" in running.said()
-    assert min(node.command("TTL", "session"), node.command("TTL", "extended")) > 100 >= node.command("TTL", "late")
+        running.process.send_signal(signal.SIGSTOP)
+        source.client().pipeline([("SET", "late", 1), ("EXPIRE", "late", 100)])
+        wait_until("the import lags", lambda: source.command("TTL", "late") < 95, pause=0.2)
+        running.process.send_signal(signal.SIGCONT)
+        assert running.finish() == 0
+    assert node.command("TTL", "late") < 96
 
 
 @pytest.mark.parametrize("peer", ["redis-7.0", "reference", "redis", "valkey"])
@@ -312,14 +314,83 @@ def test_slow_replies_shorten_no_expiry_time(node, tmp_path):
     assert min(node.client().pipeline([("PEXPIRETIME", key) for key in keys])) > earliest_ms - 1000
 
 
-def test_the_comparison_with_redis_6_deletes_no_key_that_a_killed_import_has_held(node, tmp_path):
-    source = start_peer("redis-6.2", NO_DELAY)
-    assert source.client().pipeline([("HSET", "cart", "a", 1), ("EXPIRE", "cart", 120)]) == [1, 1]
-    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
-        running.await_line("press Ctrl-C")
-        running.process.kill()
-    assert source.command("DEL", "cart") == node.command("HSET", "cart", "new", 1) == 1
-    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
-        time.sleep(63)  # The import has now run for longer than the key has left.
-        assert running.finish() == 1 and "only Kiwi has it" in running.said()
-    assert node.command("HGET", "cart", "new") == b"1"
+def test_the_guide_leads_back_from_a_cluster_with_tls(start_node, tmp_path):
+    """Like the production cluster, the node has only a TLS port, needs a password, and asks for no certificate."""
+    node = start_node({"tls-auth-clients": "no"}, tls=True)
+    old = start_peer("redis", NO_DELAY)
+    ok(old.command("SET", "before", 1))
+    succeeded(ctl("import", "--cutover", "--no-watch", source_url(old), node=node))
+    admin = node.client()
+    admin.pipeline([("SET", "after", 2), ("CONFIG", "SET", "requirepass", "secret")])
+
+    own = certificates.CA(tmp_path, "unrelated").issue("redis")
+    for name, file in ("ca.crt", certificates.node().ca), ("redis.crt", own.cert), ("redis.key", own.key):
+        (tmp_path / name).write_bytes(file.read_bytes())
+    script = (paths.ROOT / "docs/guides/migrate.md").read_text().split("```sh\n")[1].split("```")[0]
+    script = script.replace("redis-cli", f"{paths.reference('redis-cli')} -e -p {old.port}")
+    subprocess.run(["bash", "-ec", script.replace("10.0.0.1 6379", f"127.0.0.1 {node.port}")], cwd=tmp_path,
+                   env=os.environ | {"KIWI_PASSWORD": "secret"}, check=True, timeout=60)
+    wait_until("the old master has caught up", lambda: old.ask("GET", "after") == b"2" and
+               len({info(server, "replication")["master_repl_offset"] for server in (old, admin)}) == 1)
+    ok(old.command("REPLICAOF", "NO", "ONE"))
+    ok(old.command("CONFIG", "SET", "tls-replication", "no", "masterauth", ""))
+    succeeded(ctl("import", "--unpause", source_url(old)))
+    assert old.client().pipeline([("INCR", "before"), ("INCR", "after")]) == [2, 3]
+
+
+class PacedWriter(threading.Thread):
+    """Sends `rate` writes a second to random sessions and to the list "huge", until a write waits for the pause."""
+
+    def __init__(self, source, keys, rate, chance):
+        super().__init__(daemon=True)
+        self.client, self.keys, self.rate, self.chance = source.client(timeout=None), keys, rate, chance
+        self.batches, self.answered_at, self.longest_wait = 0, time.monotonic(), 0
+        self.start()
+
+    def run(self):
+        begin, size = time.monotonic(), max(self.rate // 100, 3)
+        with contextlib.suppress(OSError):
+            while True:
+                sent_at = time.monotonic()
+                self.client.pipeline([("MULTI",), ("INCR", "batches"), ("RPUSH", "huge", "x"),
+                                      *(("SET", f"session:{self.chance.randrange(self.keys)}", self.batches, "PX",
+                                         24 * HOUR_MS) for _ in range(size - 2)), ("EXEC",)])
+                self.batches, self.answered_at = self.batches + 1, time.monotonic()
+                self.longest_wait = max(self.longest_wait, self.answered_at - sent_at)
+                time.sleep(max(0, begin + self.batches * size / self.rate - time.monotonic()))
+
+
+def test_the_pause_is_short_however_large_the_data(node, chance, tmp_path, pytestconfig):
+    """The pause lasts from the source's last reply to a writer until the import says that clients can move."""
+    keys, megabytes, rate = (pytestconfig.getoption(name) for name in ("keys", "megabytes", "rate"))
+    source = start_peer("redis", {**NO_DELAY, "repl-timeout": 600})
+    filler = source.client(timeout=600)
+    ok(filler.command("CONFIG", "SET", "client-output-buffer-limit", "replica 4gb 0 0"))
+    for first in range(0, keys, 100_000):
+        filler.command("EVAL", "for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', 'session:' .. i, i, 'EX', 86400) end",
+                       0, first, min(keys, first + 100_000))
+    for _ in range(megabytes):
+        filler.command("RPUSH", "huge", *(chance.randbytes(1024) for _ in range(1024)))
+
+    writer, begin = PacedWriter(source, keys, rate, chance), time.monotonic()
+    with RunningImport(tmp_path, node, "--cutover", "--no-watch", source_url(source)) as running:
+        wait_until("the import ends", lambda: running.process.poll() is not None, 7200, pause=0.01)
+        pause_s = time.monotonic() - writer.answered_at
+        assert running.wait() == 0
+    writer.client.sock.shutdown(socket.SHUT_RDWR)
+    join_all([writer])
+    achieved = writer.batches * max(rate // 100, 3) / (writer.answered_at - begin)
+    print(f"{keys} keys, one of {megabytes} MB, {achieved:.0f} writes a second: the import took "
+          f"{time.monotonic() - begin:.0f} s and paused writes for {pause_s:.2f} s; "
+          f"the longest wait before that was {writer.longest_wait:.2f} s")
+    assert node.client().pipeline([("DBSIZE",), ("GET", "batches"), ("LLEN", "huge")]) == \
+        [keys + 2, b"%d" % writer.batches, megabytes * 1024 + writer.batches]
+    assert pause_s < 2
+
+
+def test_a_type_that_kiwi_lacks_is_refused_before_anything_changes(node):
+    source = start_peer("redis", NO_DELAY)
+    assert source.command("ARSET", "array", 0, "v") == 1
+    done = ctl("import", "--dry-run", source_url(source), node=node)
+    assert done.returncode == 1 and "types that Kiwi lacks: array (1 keys)" in done.stdout, done
+    assert "Kiwi is unchanged" in refusal(ctl("import", source_url(source), node=node))

@@ -1,4 +1,4 @@
-"""kiwi-ctl import from a source that refuses PSYNC, and perhaps DUMP, CLIENT PAUSE and notifications too."""
+"""kiwi-ctl import from a source that refuses PSYNC, and perhaps DUMP, CLIENT PAUSE and CLIENT TRACKING too."""
 import signal
 
 import pytest
@@ -10,12 +10,10 @@ from testing.replication import LIBRARY, ReplicatedGenerator, holds_writes, rand
 from testing.resp import info, ok
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.usefixtures("journals")
-
 
 @pytest.fixture
 def source(start_reference):
-    server = start_reference({"notify-keyspace-events": "EAm"})
+    server = start_reference()
     ok(server.command("SET", "k", 1, "EX", 600))
     return server
 
@@ -48,54 +46,67 @@ def test_a_plain_import_says_that_it_is_not_a_point_in_time_copy(node, source):
     assert "a scan is not a point-in-time copy" in done.stderr and 0 < node.command("TTL", "k") <= 600
 
 
-@pytest.mark.parametrize("events, forbidden, rescans", [("EAm", (), False), ("KA", (), False), ("", (), True),
-                                                        ("EA", ("psubscribe",), True)])
-def test_changes_arrive_with_and_without_notifications(events, forbidden, rescans, node, source, tmp_path):
-    ok(source.command("CONFIG", "SET", "notify-keyspace-events", events))
+@pytest.mark.parametrize("forbidden", [(), ("client|tracking",), ("subscribe",)])
+def test_changes_arrive_with_and_without_tracking(forbidden, node, source, tmp_path):
     with RunningImport(tmp_path, node, "--follow", managed_url([source], *forbidden)) as running:
-        running.await_line("caught up")
-        ok(source.command("RENAME", "k", "a__:b"))
-        await_value(node, "a__:b", b"1")
+        running.await_line("stop the writers")
+        ok(source.command("RENAME", "k", "new"))
+        await_value(node, "new", b"1")
         await_value(node, "k", None)
-        assert running.finish() == 0 and rescans == ("sends no keyspace notifications" in running.said())
-    assert 0 < node.command("TTL", "a__:b") <= 600
+        assert running.finish() == 0 and bool(forbidden) == ("announces no changes" in running.said())
+    assert 0 < node.command("TTL", "new") <= 600
 
 
-def test_lost_notifications_cause_a_rescan(node, source, tmp_path):
+def test_lost_messages_cause_a_rescan(node, source, tmp_path):
     with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
-        running.await_line("caught up")
-        wait_until("the import has all its connections",
-                   lambda: source.command("CLIENT", "LIST").count(b" user=tenant ") == 3)
+        running.await_line("stop the writers")
         replies = source.client().pipeline([("MULTI",), ("CLIENT", "KILL", "USER", "tenant"), ("DEL", "k"), ("EXEC",)])
-        assert replies[-1] == [3, 1]
+        assert replies[-1] == [2, 1]
         await_value(node, "k", None)
-        running.await_line("notifications were lost")
+        running.await_line("some changes were not announced")
         assert running.finish() == 0
 
 
-def test_writes_without_notifications_are_found_under_the_pause(node, source, tmp_path):
-    client = source.client()
-    client.pipeline([("XADD", "x", "1-1", "f", 1), ("XGROUP", "CREATE", "x", "g", 0), ("SELECT", 1), ("SET", "one", 1),
-                     ("SELECT", 2), ("SET", "two", 2)])
+@pytest.mark.parametrize("write, check, reply", [
+    (("FLUSHDB",), ("DBSIZE",), 0),
+    (("SWAPDB", 0, 1), ("KEYS", "*"), [b"one"]),
+    (("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">"), ("XACK", "x", "g", "1-1"), 1)],
+    ids=["flush", "swap", "stream"])
+def test_writes_that_name_no_key_are_found(write, check, reply, node, source, tmp_path):
+    source.client().pipeline([("XADD", "x", "1-1", "f", 1), ("XGROUP", "CREATE", "x", "g", 0), ("SELECT", 1),
+                              ("SET", "one", 1)])
     with RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch", "--skip-compare",
                        managed_url([source])) as running:
         running.await_line("starts the cutover")
         ok(source.command("SET", "k", 2))
         await_value(node, "k", b"2")
-        client.pipeline([("FLUSHDB",), ("SWAPDB", 0, 1), ("SELECT", 1),
-                         ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">")])
+        source.command(*write)
         running.start_cutover()
         assert running.wait() == 0
-    assert node.client().pipeline([("KEYS", "*"), ("SELECT", 2), ("DBSIZE",), ("SELECT", 1), ("GET", "k"),
-                                   ("XACK", "x", "g", "1-1")]) == [[b"one"], "OK", 0, "OK", b"2", 1]
+    assert node.command(*check) == reply
 
 
-def test_a_last_rescan_holds_no_expiry_time_again(node, start_node):
-    """Kiwi as the source has no write counter, so each check rescans. Idle times make a stream look changed."""
+def test_a_busy_large_key_is_named_and_copied_in_the_pause(node, source, chance, tmp_path):
+    ok(source.command("SET", "busy", chance.randbytes(2 << 20)))
+    with source.client() as writer, RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch",
+                                                  managed_url([source])) as running:
+        wait_until("the key is named", lambda: writer.command("APPEND", "busy", "x") and
+                   "the key busy in database 0 changes faster" in running.said(), pause=0.001)
+        length = writer.command("APPEND", "busy", "last")
+        running.await_line("starts the cutover")
+        assert node.command("STRLEN", "busy") < length
+        running.start_cutover()
+        assert running.wait() == 0
+    assert node.command("GET", "busy") == source.command("GET", "busy")
+
+
+@pytest.mark.parametrize("forbidden", [(), ("dump", "client|tracking")])
+def test_idle_times_are_no_writes(forbidden, node, start_node):
+    """Kiwi as the source has no write counter, so each check reads the stream again."""
     source = start_node()
     source.client().pipeline([("XADD", "x", "1-1", "f", 1), ("XGROUP", "CREATE", "x", "g", 0), ("EXPIRE", "x", 600),
-                              *(("XGROUP", "CREATECONSUMER", "x", "g", i) for i in range(2000))])
-    succeeded(ctl("import", "--cutover", "--no-watch", managed_url([source], "dump"), node=node))
+                              *(("XGROUP", "CREATECONSUMER", "x", "g", i) for i in range(200))])
+    succeeded(ctl("import", "--cutover", "--no-watch", managed_url([source], *forbidden), node=node))
     assert 0 < node.command("TTL", "x") <= 600
 
 
@@ -117,19 +128,9 @@ def test_a_source_that_cannot_pause_must_be_quiet(node, source, tmp_path):
     assert int(node.command("GET", "n")) == counter.acknowledged
 
 
-def test_a_write_in_kiwi_is_reported_and_kept(node, source, tmp_path):
-    ok(node.command("SET", "own", 1))
-    with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
-        running.await_line("caught up")
-        ok(node.command("SET", "k", "newer"))
-        ok(source.command("FLUSHALL"))
-        assert running.finish() == 1 and "the key k in database 0: it has changed on both sides" in running.said()
-    assert node.command("MGET", "k", "own") == [b"newer", b"1"]
-
-
 def test_a_source_that_restarts_empty_does_not_empty_kiwi(node, source, tmp_path):
     with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
-        running.await_line("caught up")
+        running.await_line("stop the writers")
         running.process.send_signal(signal.SIGSTOP)
         source.stop()
         managed_url([source.start()])
@@ -138,13 +139,13 @@ def test_a_source_that_restarts_empty_does_not_empty_kiwi(node, source, tmp_path
     assert 0 < node.command("TTL", "k") <= 600
 
 
-@pytest.mark.parametrize("events", ["EA", ""])
-def test_a_write_after_the_cutover_is_reported(events, node, source, tmp_path):
-    ok(source.command("CONFIG", "SET", "notify-keyspace-events", events))
-    with source.client() as straggler, RunningImport(tmp_path, node, "--cutover", managed_url([source])) as running:
+@pytest.mark.parametrize("forbidden, key", [((), "the key k"), (("client|tracking",), "an unknown key")])
+def test_a_write_after_the_cutover_is_reported(forbidden, key, node, source, tmp_path):
+    url = managed_url([source], *forbidden)
+    with source.client() as straggler, RunningImport(tmp_path, node, "--cutover", url) as running:
         running.await_line("waiting for the clients to move")
         assert source.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "k", "late")]) == ["OK", "OK"]
-        running.await_line("not imported: a write to the key k in database 0")
+        running.await_line(f"not imported: a write to {key}")
         straggler.close()
         assert running.wait() == 1
     assert node.command("GET", "k") == b"1"
@@ -156,20 +157,10 @@ def test_scanned_keys_reach_their_shards(start_shards, source, tmp_path):
     keys = [shards.key_on(index) for index in range(2)]
     ok(source.command("SET", keys[0], "moved"))
     with RunningImport(tmp_path, shards.leader(0), "--follow", managed_url([source])) as running:
-        running.await_line("caught up")
+        running.await_line("stop the writers")
         ok(source.command("RENAME", *keys))
         assert running.finish() == 0
     assert [shards.command("GET", key) for key in keys] == [None, b"moved"]
-
-
-def test_a_late_write_that_changes_no_value_is_reported(node, source, tmp_path):
-    straggler = source.client()
-    ok(straggler.command("SET", "same", 1))
-    with RunningImport(tmp_path, node, "--cutover", managed_url([source])) as running:
-        running.await_line("clients can move")
-        straggler.pipeline([("CLIENT", "UNPAUSE"), ("SET", "same", 1)])
-        running.await_line("a write to an unknown key")
-        assert running.finish() != 0
 
 
 @pytest.mark.slow

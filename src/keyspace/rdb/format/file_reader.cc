@@ -30,11 +30,8 @@ class Skipper final : public ValueVisitor {
 
 }  // namespace
 
-FileReader::FileReader(Read read, size_t value_bytes_max)
-    : read_(std::move(read)),
-      value_bytes_max_(value_bytes_max),
-      buffer_(kBufferBytes, '\0'),
-      in_([this] { return Refill(); }) {}
+FileReader::FileReader(Read read)
+    : read_(std::move(read)), buffer_(kBufferBytes, '\0'), in_([this] { return Refill(); }) {}
 
 Result<bool> FileReader::Next(FileEntry* entry) {
   *entry = {};
@@ -150,11 +147,9 @@ bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
   Account();
   PutFixed(&entry->value, code);
   value_ = &entry->value;
-  too_large_ = false;
   const bool ok = SkipValue(code, entry);
   Account();
   value_ = nullptr;
-  if (too_large_) entry->unsupported = "a value larger than RESTORE takes";
   if (!entry->unsupported.empty()) entry->value.clear();
   return ok;
 }
@@ -181,14 +176,7 @@ void FileReader::Account() {
   const std::string_view taken = unaccounted_.substr(0, unaccounted_.size() - in_.rest().size());
   unaccounted_ = in_.rest();
   checksum_ = Crc64Jones(taken, checksum_);
-  if (value_ == nullptr || too_large_) return;
-  too_large_ = value_->size() + taken.size() > value_bytes_max_;
-  if (too_large_) {
-    value_->clear();
-    value_->shrink_to_fit();
-  } else {
-    value_->append(taken);
-  }
+  if (value_ != nullptr) value_->append(taken);
 }
 
 }  // namespace kiwi::rdb

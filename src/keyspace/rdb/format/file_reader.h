@@ -35,13 +35,9 @@ struct FileEntry {
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
 class FileReader {
  public:
-  // The default of proto-max-bulk-len, which limits the payload of RESTORE.
-  static constexpr size_t kValueBytesMax = size_t{512} << 20;
-
   // Reads between 1 and `size` bytes and returns their number, or 0 at the end of the file.
   using Read = std::function<Result<size_t>(char* out, size_t size)>;
-  // Values above `value_bytes_max` are skipped and reported as unsupported.
-  explicit FileReader(Read read, size_t value_bytes_max = kValueBytesMax);
+  explicit FileReader(Read read);
   FileReader(const FileReader&) = delete;
   FileReader& operator=(const FileReader&) = delete;
 
@@ -71,7 +67,6 @@ class FileReader {
   void Account();
 
   const Read read_;
-  const size_t value_bytes_max_;
   std::string buffer_;
   Input in_;
   // The bytes of buffer_ that Account has not processed yet, including the unread in_.rest().
@@ -81,7 +76,6 @@ class FileReader {
   uint64_t db_ = 0;
   uint64_t stream_db_ = 0;
   std::string* value_ = nullptr;  // set while a value is being read
-  bool too_large_ = false;
 };
 
 }  // namespace kiwi::rdb

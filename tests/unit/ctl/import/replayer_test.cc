@@ -6,7 +6,6 @@
 #include <string>
 #include <vector>
 
-#include "ctl/import/held_expiry.h"
 #include "ctl/import/source.h"
 
 namespace kiwi::ctl {
@@ -39,51 +38,10 @@ TEST(CommandReader, RejectsMalformedCommands) {
   }
 }
 
-Args Held(Args command) {
-  HoldExpiry(/*now_ms=*/5000, &command);
-  return command;
-}
-
-TEST(HoldExpiry, ChangesOnlyExpiryTimes) {
-  const std::string at = std::to_string(HeldTime(7000));
-  EXPECT_EQ(Held({"PEXPIREAT", "k", "7000"}), (Args{"PEXPIREAT", "k", at}));
-  EXPECT_EQ(Held({"expireat", "k", "7"}), (Args{"PEXPIREAT", "k", at}));
-  EXPECT_EQ(Held({"EXPIRE", "k", "2", "GT"}), (Args{"PEXPIREAT", "k", at}));
-  EXPECT_EQ(Held({"PEXPIRE", "k", "2000"}), (Args{"PEXPIREAT", "k", at}));
-  EXPECT_EQ(Held({"SETEX", "k", "2", "v"}), (Args{"SET", "k", "v", "PXAT", at}));
-  EXPECT_EQ(Held({"SET", "k", "px", "NX", "PX", "2000"}),
-            (Args{"SET", "k", "px", "NX", "PXAT", at}));
-  EXPECT_EQ(Held({"SET", "ex", "7"}), (Args{"SET", "ex", "7"}));
-  EXPECT_EQ(Held({"RESTORE", "k", "0", "p"}), (Args{"RESTORE", "k", "0", "p"}));
-  EXPECT_EQ(Held({"RESTORE", "k", "2000", "p"}), (Args{"RESTORE", "k", at, "p", "ABSTTL"}));
-  EXPECT_EQ(Held({"RESTORE", "k", "7000", "p", "absttl"}),
-            (Args{"RESTORE", "k", at, "p", "absttl"}));
-  EXPECT_EQ(Held({"EXPIRE", "k", "x"}), (Args{"PEXPIREAT", "k", "x"}))
-      << "the server refuses an invalid time";
-  EXPECT_EQ(Held({"MULTI"}), (Args{"MULTI"}));
-}
-
-TEST(HoldExpiry, HoldsTimesOfFieldsAndOfSeveralKeys) {
-  const std::string at = std::to_string(HeldTime(7000));
-  EXPECT_EQ(Held({"HEXPIRE", "h", "2", "FIELDS", "1", "f"}),
-            (Args{"HPEXPIREAT", "h", at, "FIELDS", "1", "f"}));
-  EXPECT_EQ(Held({"HSETEX", "h", "FNX", "PXAT", "7000", "FIELDS", "1", "ex", "7"}),
-            (Args{"HSETEX", "h", "FNX", "PXAT", at, "FIELDS", "1", "ex", "7"}));
-  EXPECT_EQ(Held({"MSETEX", "1", "ex", "7", "EX", "2"}),
-            (Args{"MSETEX", "1", "ex", "7", "PXAT", at}));
-}
-
 TEST(TranslateCommand, ClampsTheLowestCountOfLrem) {
   Args command = {"LREM", "k", "-9223372036854775808", "v"};
   EXPECT_TRUE(TranslateCommand(&command));
   EXPECT_EQ(command, (Args{"LREM", "k", "-9223372036854775807", "v"}));
-}
-
-TEST(HeldTime, ReleaseIsIdempotent) {
-  for (const int64_t at_ms :
-       {int64_t{1}, int64_t{1'800'000'000'000}, int64_t{101'800'000'000'000}, INT64_MAX}) {
-    EXPECT_EQ(ReleasedTime(ReleasedTime(HeldTime(at_ms))), at_ms);
-  }
 }
 
 TEST(ParseSource, ParsesUrls) {

@@ -28,16 +28,14 @@ struct Outcome {
   std::string rest;
 };
 
-Outcome ReadAll(const std::string& file, size_t piece = 1 << 20, size_t value_bytes_max = 1000) {
+Outcome ReadAll(const std::string& file, size_t piece = 1 << 20) {
   size_t at = 0;
-  FileReader reader(
-      [&](char* out, size_t size) -> Result<size_t> {
-        const size_t n = std::min({size, piece, file.size() - at});
-        file.copy(out, n, at);
-        at += n;
-        return n;
-      },
-      value_bytes_max);
+  FileReader reader([&](char* out, size_t size) -> Result<size_t> {
+    const size_t n = std::min({size, piece, file.size() - at});
+    file.copy(out, n, at);
+    at += n;
+    return n;
+  });
   Outcome outcome;
   while (true) {
     FileEntry entry;
@@ -116,14 +114,6 @@ TEST(FileReader, SkipsValuesOfModules) {
   EXPECT_EQ(outcome.entries[0].unsupported,
             "data of the module gAAAAAAAA, which Kiwi does not have");
   EXPECT_EQ(outcome.entries[1].unsupported, "");
-}
-
-TEST(FileReader, LeavesOutValuesThatAreTooLarge) {
-  const Outcome outcome = ReadAll(FileOf(kString + kString), 1 << 20, /*value_bytes_max=*/6);
-  ASSERT_EQ(outcome.entries.size(), 2u);
-  EXPECT_EQ(outcome.entries[0].unsupported, "a value larger than RESTORE takes");
-  EXPECT_EQ(outcome.entries[0].value, "");
-  EXPECT_EQ(ReadAll(FileOf(kString), 1 << 20, /*value_bytes_max=*/7).entries[0].unsupported, "");
 }
 
 TEST(FileReader, NoticesFilesCutAnywhere) {
