@@ -117,7 +117,9 @@ kiwi_library(storage HOT . COLD crypt/key_file fs/directory_lock fs/fault_inject
              LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
 kiwi_library(config LIBRARIES kiwi_storage deps::inih)
 kiwi_library(net HOT . LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
-kiwi_library(keyspace HOT . LIBRARIES kiwi_config deps::lz4)
+kiwi_library(keyspace HOT . LIBRARIES kiwi_config deps::lz4 deps::simdjson)
+# simdjson's header takes seconds to compile, so keep it from the other sources of a unity build.
+set_source_files_properties(keyspace/json/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON SKIP_PRECOMPILE_HEADERS ON)
 kiwi_library(commands HOT . COLD acl/commands acl/file acl/rules core/introspection core/redact
                                  keys/keyspace_admin scripting/function scripting/script.cc shared_state
              LIBRARIES kiwi_keyspace kiwi_net deps::lua)

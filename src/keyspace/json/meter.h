@@ -1,0 +1,64 @@
+// Bounds the work and the memory of operations on documents. A short path or a small value can ask
+// for far more than one pass over a document, so every operation whose cost is not obvious takes a
+// Meter, and stops once it has run out.
+#pragma once
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+
+#include "base/status.h"
+
+namespace kiwi::json {
+
+// Counts work in units of about 5 ns, and memory in bytes. All charges follow from the documents
+// and the arguments, so every node stops at the same step. Once a charge has failed, all later ones
+// fail too, and the results of the operations must be discarded. Not thread-safe.
+class Meter {
+ public:
+  // No limit lets one operation hold more memory than this.
+  static constexpr int64_t kBytesMax = int64_t{1} << 30;
+
+  Meter(int64_t work, int64_t bytes) : work_max_(work), bytes_left_(std::min(bytes, kBytesMax)) {}
+  // Returns a meter for callers that have bounded their input themselves.
+  static Meter Unlimited() {
+    Meter meter(INT64_MAX, 0);
+    meter.bytes_left_ = INT64_MAX;
+    return meter;
+  }
+
+  bool exhausted() const { return exhausted_; }
+  Status status() const {
+    return exhausted_ ? Status(StatusCode::kAborted, "ERR the operation is too costly") : Status();
+  }
+  int64_t work_done() const { return work_done_; }
+
+  // Spend and Hold return false if the meter has run out.
+  bool Spend(size_t work) {
+    work_done_ += static_cast<int64_t>(work);
+    exhausted_ |= work_done_ > work_max_;
+    return !exhausted_;
+  }
+  bool Hold(size_t bytes) {
+    bytes_left_ -= static_cast<int64_t>(bytes);
+    exhausted_ |= bytes_left_ < 0;
+    return !exhausted_;
+  }
+  void Release(size_t bytes) { bytes_left_ += static_cast<int64_t>(bytes); }
+  // Raises the limits. It does not revive a meter that has run out.
+  void Grant(int64_t work, int64_t bytes) {
+    work_max_ += work;
+    bytes_left_ = std::min(bytes_left_ + bytes, kBytesMax);
+  }
+
+ private:
+  int64_t work_max_;
+  int64_t work_done_ = 0;
+  int64_t bytes_left_;
+  bool exhausted_ = false;
+};
+
+// Returns the work of copying or comparing `bytes`.
+constexpr size_t WorkOfCopy(size_t bytes) { return 1 + bytes / 16; }
+
+}  // namespace kiwi::json
