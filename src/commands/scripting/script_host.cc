@@ -151,12 +151,17 @@ bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes,
 }
 
 const Command* ScriptHost::Find(Args* args) {
+  const Command* command = nullptr;
   if (const Renames renames(options_.admission.renames); !renames.empty()) {
     renamed_args_.assign(args->begin(), args->end());
     *args = renamed_args_;
-    return renames.Translate(renamed_args_);
+    command = renames.Translate(renamed_args_);
+  } else {
+    command = CommandTable::Get().Find(*args);
   }
-  return CommandTable::Get().Find(*args);
+  // Nodes of an earlier version run the same script, and do not know a newer command.
+  const uint64_t level = ctx_.db.access().feature_level;
+  return command != nullptr && command->spec->feature_level <= level ? command : nullptr;
 }
 
 bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
