@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/thresholds.h"
 #include "cluster/shards/log/shard_state.h"
+#include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/keys/dump.h"
@@ -153,8 +154,15 @@ class ChunkApplier {
     resp::ReplyWriter reply(&ignored, /*resp_version=*/2);
     reply.set_limit(kMaxBytesAtOnce);
     DeferredReply unread = DeferredReply::Unread();
-    Context context = {
-        .args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply, .deferred = &unread};
+    // The write has fitted the source's budget, so a lower limit of this shard must not refuse it.
+    Budget unlimited(ctx_.keyspace);
+    unlimited.Grant({.work = keyspace::kApplyLimitMax, .growth = keyspace::kApplyLimitMax});
+    Context context = {.args = args,
+                       .db = db,
+                       .keyspace = ctx_.keyspace,
+                       .reply = reply,
+                       .deferred = &unread,
+                       .budget = &unlimited};
     command->spec->handler(context);
     return {};
   }
