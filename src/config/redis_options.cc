@@ -99,7 +99,7 @@ constexpr OptionSpec kUnimplemented[] = {
          kNoRedisCluster),
     Bool("compat.cluster-require-full-coverage", {}, "no", kMutable,
          "Each shard serves its slots, whatever happens to the others."),
-    Enum("compat.enable-module-command", {}, "no", "no|yes|local", 0, "Kiwi has no modules."),
+    Enum("compat.enable-module-command", {}, "no", "no|yes|local", 0, "Kiwi loads no modules."),
     Enum("compat.enable-protected-configs", {}, "no", "no|yes|local", 0,
          "CONFIG SET never changes dir or dbfilename."),
     Bool("compat.extended-redis-compatibility", {}, "no", kMutable,

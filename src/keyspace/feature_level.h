@@ -14,6 +14,8 @@ inline constexpr uint64_t kCheckedBoundsLevel = 2;
 inline constexpr uint64_t kStreamFixesLevel = 2;
 // The command IMPORT exists (docs/decisions/098-import-mode.md).
 inline constexpr uint64_t kImportModeLevel = 2;
-inline constexpr uint64_t kNewestFeatureLevel = kCheckedBoundsLevel;
+// JSON documents can be stored (docs/decisions/099-json.md).
+inline constexpr uint64_t kJsonLevel = 2;
+inline constexpr uint64_t kNewestFeatureLevel = kJsonLevel;
 
 }  // namespace kiwi::keyspace

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
+#include "commands/core/modules.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -152,7 +153,7 @@ void Lolwut(Context& ctx) {
       std::string(kRedisVersion) + "\n");
 }
 
-void ModuleList(Context& ctx) { ctx.reply.Array(0); }
+void ModuleList(Context& ctx) { ReplyModules(ctx.reply); }
 
 void RefuseModule(Context& ctx) {
   ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
@@ -214,20 +215,20 @@ constexpr uint32_t kLoadsModule = kOperator | kNoAsyncLoading;
 constexpr CommandSpec kModuleSubcommands[] = {
     Help("5.0.0"),
     Spec("list", ModuleList, 2, kAdmin | kNoScript, kNoKeys,
-         {"", "4.0.0", "O(1)", "Returns an empty list: there are no modules."},
+         {"", "4.0.0", "O(1)", "Lists the modules of Redis whose commands are built in."},
          {.tips = "nondeterministic_output_order"}),
     Spec("load", RefuseModule, -3, kLoadsModule, kNoKeys,
-         {"path [arg...]", "4.0.0", "O(1)", "Refused: there are no modules."}),
+         {"path [arg...]", "4.0.0", "O(1)", "Refused: Kiwi loads no modules."}),
     Spec("loadex", RefuseModule, -3, kLoadsModule, kNoKeys,
-         {"path [arg...]", "7.0.0", "O(1)", "Refused: there are no modules."}),
+         {"path [arg...]", "7.0.0", "O(1)", "Refused: Kiwi loads no modules."}),
     Spec("unload", RefuseModule, 3, kLoadsModule, kNoKeys,
-         {"name", "4.0.0", "O(1)", "Refused: there are no modules."}),
+         {"name", "4.0.0", "O(1)", "Refused: Kiwi loads no modules."}),
 };
 
 constexpr CommandSpec kServerCommands[] = {
     Container("config", kConfigSubcommands, "2.0.0",
               "Shows and changes the configuration of the server."),
-    Container("module", kModuleSubcommands, "4.0.0", "Shows that there are no modules."),
+    Container("module", kModuleSubcommands, "4.0.0", "Shows the built-in modules."),
     Spec("lolwut", Lolwut, -1, kFast, kNoKeys,
          {"[VERSION version]", "5.0.0", "O(1)", "Shows the version, and something about birds."},
          {.categories = kCatRead}),

@@ -1,4 +1,5 @@
 // Collects the statistics of all features, and adds statistics about the process and its ports.
+#include <spdlog/fmt/fmt.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
 #include <unistd.h>
@@ -11,6 +12,7 @@
 #include "base/build.h"
 #include "base/metrics/report.h"
 #include "cluster/shards/sharding.h"
+#include "commands/core/modules.h"
 #include "config/config.h"
 #include "config/table.h"
 #include "request/engine.h"
@@ -111,6 +113,15 @@ void AddCpuStats(metrics::Report& out) {
   rows.Field("used_cpu_user_children", seconds(children.ru_utime));
 }
 
+void AddModuleStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoModules);
+  if (!rows) return;
+  for (const commands::Module& module : commands::kModules) {
+    rows.Field("module", fmt::format("name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]",
+                                     module.name, module.version));
+  }
+}
+
 void AddSocketStats(Components& parts, metrics::Report& out) {
   metrics::Rows(out, metrics::kPageRuntime)
       .Counter({"kiwi_tls_failed_handshakes_total",
@@ -170,6 +181,7 @@ void AddSettingsStats(Components& parts, metrics::Report& out) {
 void Components::AddStats(metrics::Report& out) {
   AddProcessStats(*this, out);
   AddCpuStats(out);
+  AddModuleStats(out);
   options.tls->AddStats(engine->node().running_clock().UnixUs() / 1'000'000, out);
   autoscaler.AddStats(out);
   monitoring.memory.AddStats(out);

@@ -25,6 +25,8 @@ namespace kiwi::commands {
   ROW(StreamGroup)         \
   ROW(Bitmap)              \
   ROW(Hyperloglog)         \
+  ROW(JsonRead)            \
+  ROW(JsonWrite)           \
   ROW(Generic)             \
   ROW(Expire)              \
   ROW(Scan)                \

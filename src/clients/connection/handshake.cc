@@ -8,6 +8,7 @@
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
+#include "commands/core/modules.h"
 
 namespace kiwi::commands {
 namespace {
@@ -104,7 +105,7 @@ void WriteHello(uint64_t client_id, std::string_view mode, std::string_view role
     reply.Bulk(role);
   }
   reply.Bulk("modules");
-  reply.Array(0);
+  role.empty() ? reply.Array(0) : commands::ReplyModules(reply);  // A Sentinel has no role.
   if (!zone.empty()) {
     reply.Bulk("availability_zone");
     reply.Bulk(zone);

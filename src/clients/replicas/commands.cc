@@ -83,6 +83,8 @@ void Synchronize(Context& ctx, bool partial_form) {
   const Result<DataFile> file = ctx.server->data_files->Make(options);
   if (!file.ok()) return Fail(ctx, file.status().message());
   if (!options.takes_field_expiry && file->has_expiring_fields) return RefuseOlderReplica(ctx);
+  // A server that cannot load the file never gets the changes, and a tool only passes them on.
+  options.takes_documents = file->has_documents || !partial_form;
   StreamPosition start;
   if (options.only_data) {
     // No changes will follow, so report an id that belongs to no stream and cannot be resumed.
@@ -90,7 +92,9 @@ void Synchronize(Context& ctx, bool partial_form) {
   } else if (std::optional<StreamPosition> started = replica.Start(file->index)) {
     start = *std::move(started);
   } else {
-    return Fail(ctx, "more has changed meanwhile than client-output-buffer-limit allows");
+    return Fail(ctx,
+                "more has changed meanwhile than client-output-buffer-limit allows, or the "
+                "first JSON document was stored");
   }
   std::string& out = ctx.reply.buffer();
   if (partial_form) {

@@ -18,21 +18,21 @@ constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
 // Ends with a sync, because the RocksDB and LevelDB engines cannot read an unsynced file.
 Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
-                 const ReplicaOptions& options, storage::FileWriter& file) {
+                 const ReplicaOptions& options, storage::FileWriter& file, bool* has_documents) {
   const auto write = [&](std::string_view bytes) -> Status {
     KIWI_RETURN_IF_ERROR(file.Append(bytes));
     return file.SyncPart();
   };
-  KIWI_RETURN_IF_ERROR(
-      ConvertToRdb(checkpoint, {.keys = options.keys, .functions = options.functions}, write));
+  KIWI_RETURN_IF_ERROR(ConvertToRdb(
+      checkpoint, {.keys = options.keys, .functions = options.functions}, write, has_documents));
   return file.Sync();
 }
 
 }  // namespace
 
 Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
-                    const RdbOptions& options,
-                    std::function<Status(std::string_view bytes)> write) {
+                    const RdbOptions& options, std::function<Status(std::string_view bytes)> write,
+                    bool* has_documents) {
   const raft::EntryTime& clock = checkpoint.host.clock;
   const keyspace::AccessContext access{.now_ms = clock.now_ms,
                                        .unix_offset_ms = clock.unix_offset_ms};
@@ -55,6 +55,7 @@ Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
     return {};
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(write_part));
+  if (has_documents != nullptr) *has_documents = writer.has_documents();
   return writer.End();
 }
 
@@ -70,12 +71,13 @@ Result<DataFile> DataFileMaker::Make(const ReplicaOptions& options) {
                         snapshots_.OpenCheckpoint());
   const auto files = checkpoint.store->FilesFor(storage::FileRole::kReplicaData);
   std::shared_ptr<const storage::FileReader> reader;
+  bool has_documents = false;
   {
     MutexLock lock(mu_);
     Status status;
     {
       KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<storage::FileWriter> file, files->Create(kName));
-      status = WriteFile(checkpoint, options, *file);
+      status = WriteFile(checkpoint, options, *file, &has_documents);
     }
     if (status.ok()) {
       KIWI_ASSIGN_OR_RETURN(reader, files->Open(kName));
@@ -90,6 +92,7 @@ Result<DataFile> DataFileMaker::Make(const ReplicaOptions& options) {
       .index = checkpoint.host.meta.index,
       .bytes = reader->size(),
       .has_expiring_fields = checkpoint.file->meta().has_expiring_fields,
+      .has_documents = has_documents,
       .read = [reader, store = checkpoint.store](uint64_t position) -> Result<std::string> {
         std::string piece(kRdbPieceBytes, '\0');
         KIWI_ASSIGN_OR_RETURN(const size_t size,

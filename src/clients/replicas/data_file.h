@@ -26,15 +26,18 @@ struct RdbOptions {
 };
 
 // Converts a checkpoint to an RDB file, and passes the file to `write` in pieces. Blocks, and stops
-// at the first error. Only a small part of the data is in memory at a time.
+// at the first error. Only a small part of the data is in memory at a time. Sets *has_documents,
+// unless it is null.
 Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
-                    const RdbOptions& options, std::function<Status(std::string_view bytes)> write);
+                    const RdbOptions& options, std::function<Status(std::string_view bytes)> write,
+                    bool* has_documents = nullptr);
 
 // An RDB file with the data as of one log index. Copies of this struct share the same file.
 struct DataFile {
   uint64_t index = 0;
   uint64_t bytes = 0;
   bool has_expiring_fields = false;  // Only Valkey 9 and later can load such a file.
+  bool has_documents = false;        // Only a server with JSON can load such a file.
   // Reads a piece of the file, starting at `position`. May block, and may be called from any
   // thread.
   std::function<Result<std::string>(uint64_t position)> read;

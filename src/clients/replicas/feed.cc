@@ -98,6 +98,7 @@ ReplicationFeed::ReplicationFeed(keyspace::Keyspace* keyspace,
 void ReplicationFeed::BeginStream() {
   if (stream_) return;
   stream_.emplace(backlog_bytes_);
+  refuses_documents_ = false;
   any_ = true;
   keyspace_.FollowCommands(true);
 }
@@ -127,11 +128,17 @@ void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
 }
 
 std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
-                                                     uint64_t index) {
+                                                     uint64_t index,
+                                                     const ReplicaOptions& options) {
   MutexLock lock(mu_);
   const auto found = std::find_if(replicas_.begin(), replicas_.end(),
                                   [&](const Replica& r) { return r.queue.get() == &replica; });
   if (found == replicas_.end()) return std::nullopt;
+  if (!options.takes_documents && document_index_ > index) {
+    replicas_.erase(found);
+    return std::nullopt;
+  }
+  refuses_documents_ |= !options.takes_documents;
   // Drop the buffered changes that the RDB file already contains, along with the Pub/Sub messages
   // and pings between them. The changes are in log order, so search for the last such change.
   const std::vector<Held> held = std::exchange(found->held, {});
@@ -200,6 +207,12 @@ void ReplicationFeed::CloseReplicasWithoutFieldExpiry() {
 
 void ReplicationFeed::Send(const ReplicatedUnit& unit) {
   if (!stream_) return;
+  if (unit.has_document) {
+    document_index_ = unit.index;
+    if (refuses_documents_)
+      return EndStream(
+          "a JSON document was stored, and a full sync shows which replicas have JSON");
+  }
   if (unit.has_field_expiry) CloseReplicasWithoutFieldExpiry();
   sent_ = true;
   const bool all_started = std::all_of(replicas_.begin(), replicas_.end(),
@@ -310,6 +323,8 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   if (evicts) return;
   noted_index_ = index;
   noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
+  for (const commands::ChangedKey& change : changes)
+    noted_document_ |= change.exists && change.type == keyspace::Type::kJson;
   const bool complete = !db.access().cause->effects_dropped;
   if (complete) commands::AddEffects(db, changes, &noted_);
   // End the stream if the collected commands exceed the replicas' output limit. A script that
@@ -326,7 +341,8 @@ void ReplicationFeed::EndRecord() {
                             .first_db = noted_.first_db(),
                             .last_db = noted_.last_db(),
                             .commands = noted_.Encode(),
-                            .has_field_expiry = std::exchange(noted_field_expiry_, false)};
+                            .has_field_expiry = std::exchange(noted_field_expiry_, false),
+                            .has_document = std::exchange(noted_document_, false)};
   noted_.Clear();
   MutexLock lock(mu_);
   Send(unit);
@@ -335,6 +351,7 @@ void ReplicationFeed::EndRecord() {
 void ReplicationFeed::EndEntry() {
   if (noted_.size() != 0) noted_.Clear();
   noted_field_expiry_ = false;
+  noted_document_ = false;
   expired_.clear();
 }
 

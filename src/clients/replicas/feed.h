@@ -47,6 +47,9 @@ struct ReplicaOptions {
   // The replica supports hash fields with a TTL. Older servers would ignore the commands that set
   // one.
   bool takes_field_expiry = false;
+  // The replica supports JSON. It cannot say so, but proves it by loading an RDB file that has a
+  // document. A server without JSON would ignore the commands that store one.
+  bool takes_documents = false;
 };
 
 // --- statistics ---
@@ -89,6 +92,7 @@ struct ReplicatedUnit {
   int last_db = kAnyDb;   // The database that is selected after the last command.
   std::string commands;
   bool has_field_expiry = false;  // After these commands, a changed hash has a field with a TTL.
+  bool has_document = false;      // The commands store a JSON document.
 };
 
 class ReplicationStream {
@@ -141,9 +145,10 @@ class ReplicationFeed {
       KIWI_EXCLUDES(mu_);
   // Starts sending the replica the changes made after log index `index`, and returns the stream
   // position at which they begin. Returns nullopt if the replica has been dropped, because it
-  // exceeded its output limit or this node's data was replaced.
-  std::optional<StreamPosition> Start(const connection::PushQueue& replica, uint64_t index)
-      KIWI_EXCLUDES(mu_);
+  // exceeded its output limit or this node's data was replaced. Without takes_documents, the next
+  // document ends the stream, and so forces a full sync.
+  std::optional<StreamPosition> Start(const connection::PushQueue& replica, uint64_t index,
+                                      const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   // Performs a partial sync: adds a replica that already has the stream up to `position`, and sends
   // it the rest. Returns false if the replica needs a full sync.
   bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
@@ -224,6 +229,7 @@ class ReplicationFeed {
   commands::EffectList noted_;
   uint64_t noted_index_ = 0;
   bool noted_field_expiry_ = false;
+  bool noted_document_ = false;
   std::vector<std::pair<int, std::string>> expired_;
 
   Mutex mu_;
@@ -233,6 +239,9 @@ class ReplicationFeed {
   int64_t backlog_ttl_s_ KIWI_GUARDED_BY(mu_) = 3600;
   // The highest stream offset that any replica may have received.
   uint64_t followed_to_ KIWI_GUARDED_BY(mu_) = 0;
+  // True if a replica of this stream, which may still resume, has started without takes_documents.
+  bool refuses_documents_ KIWI_GUARDED_BY(mu_) = false;
+  uint64_t document_index_ KIWI_GUARDED_BY(mu_) = 0;  // The log index of the last document sent.
   // When the last replica disconnected, or 0 while any replica is connected.
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
@@ -271,7 +280,7 @@ class ReplicaClient {
   // Starts sending the changes made after log entry `index`, and returns the stream position at
   // which they begin. Returns nullopt if the feed has dropped the replica since Follow.
   std::optional<StreamPosition> Start(uint64_t index) {
-    auto position = feed_.Start(*pushes_.get(), index);
+    auto position = feed_.Start(*pushes_.get(), index, options_);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }

@@ -25,8 +25,8 @@ namespace {
 // prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
-    "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk", "_ft.",
-    "bf.", "cf.", "cms.", "ft.", "json.", "search.", "tdigest.", "timeseries.", "topk.", "ts.",
+    "@bloom", "@cms", "@cuckoo", "@search", "@tdigest", "@timeseries", "@topk", "_ft.", "bf.",
+    "cf.", "cms.", "ft.", "json.", "search.", "tdigest.", "timeseries.", "topk.", "ts.",
     // Arrays and vector sets
     "@array", "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo",
     "arinsert", "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan",
@@ -40,7 +40,7 @@ constexpr std::string_view kForeignNames[] = {
     "trimslots"};
 
 // Returns true if `name` is in kForeignNames, ignoring case. `name` is a rule without its sign,
-// such as "@json".
+// such as "@bloom".
 bool IsForeignName(std::string_view name) {
   const std::string lower = AsciiLower(name);
   return std::ranges::any_of(kForeignNames, [&](std::string_view foreign) {

@@ -69,12 +69,13 @@ Cost CostOfValue(const Object* object) {
   Cost cost;
   if (object == nullptr) return cost;
   if (object->type() == keyspace::Type::kStream) return CostOfStream(StreamOf(*object));
-  if (object->type() == keyspace::Type::kString) {
-    const size_t bytes = StringLength(*object);
+  if (!HasCursor(*object)) {
+    const size_t bytes = object->type() == keyspace::Type::kString ? StringLength(*object)
+                         : object->has_body()                      ? object->body()->size()
+                                                                   : object->value().size();
     // Merging a HyperLogLog or computing a checksum is slower than copying.
     return {.work = kElementWork + 4 * CopyWork(bytes), .growth = ElementGrowth(bytes)};
   }
-  if (!HasCursor(*object)) return cost;
   WalkElements(*object).for_each([&](const keyspace::Element& element) {
     AddElement(&cost, element.text.size() + element.value.size());
   });

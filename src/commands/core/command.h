@@ -86,6 +86,7 @@ enum class Group : uint8_t {
   kGeo,
   kStream,
   kBitmap,
+  kJson,
   kRaft,
   kInherited,  // The default in a spec. The command table replaces it with the inherited group.
 };
@@ -113,6 +114,7 @@ enum Category : uint32_t {
   kCatConnection = 1u << 18,
   kCatTransaction = 1u << 19,
   kCatScripting = 1u << 20,
+  kCatJson = 1u << 21,
 };
 
 // The positions of the keys among the arguments, as in COMMAND INFO. Position 0 is the command
@@ -291,7 +293,7 @@ enum class EventRule : uint8_t {
   kSets,     // Replaces a string. If the new expiry is in the past, raises only "expired".
   kExpires,  // Changes an expiry. If the new one is in the past, raises only "expired".
   kMoves,    // Changes a source and then a target, each with its own event.
-  kEvicts,   // Removes a key without raising "del".
+  kRemoves,  // May remove a key, but does not raise "del" for it.
 };
 
 // The keyspace events that a write raises. Events that depend on the arguments are reported by the

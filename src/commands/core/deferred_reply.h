@@ -141,7 +141,7 @@ class CopyBudget {
   size_t& left_;
 };
 
-// Keeps a string value's bytes available after the key's stripe lock is released.
+// Keeps the bytes of a string or of a document available after the key's stripe lock is released.
 class HeldString {
  public:
   // `bytes` must be the value of `object`. If `bytes` is empty, `object` may be null.

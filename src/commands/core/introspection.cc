@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/key_access.h"
+#include "commands/core/modules.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/renames.h"
 #include "commands/core/spec.h"
@@ -343,7 +344,11 @@ bool ParseFilter(Args args, Filter* filter) {
   if (args.size() != 3 || !EqualsIgnoreCase(args[0], "filterby")) return false;
   const std::string_view what = args[2];
   if (EqualsIgnoreCase(args[1], "module")) {
-    *filter = [](const Command&) { return false; };  // Kiwi has no modules.
+    *filter = [what](const Command& command) {
+      return std::ranges::any_of(kModules, [&](const Module& module) {
+        return module.name == what && module.group == command.spec->group;
+      });
+    };
   } else if (EqualsIgnoreCase(args[1], "aclcat")) {
     const std::optional<Category> category = CategoryByName(what);
     *filter = [category](const Command& command) {

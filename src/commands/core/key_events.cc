@@ -35,7 +35,7 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
   for (const KeyEvent event : change.reported) raise(event);
   if (places) {
     RaiseIfReplaced(change, raise);
-  } else if (!change.exists && rule != EventRule::kEvicts) {
+  } else if (!change.exists && rule != EventRule::kRemoves) {
     raise({kGeneric, "del"});
   }
 }

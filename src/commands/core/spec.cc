@@ -109,6 +109,7 @@ constexpr Named kCategoryNames[] = {
     {kCatConnection, "connection"},
     {kCatTransaction, "transaction"},
     {kCatScripting, "scripting"},
+    {kCatJson, "json"},
 };
 
 std::vector<std::string_view> NamesOf(uint32_t bits, std::span<const Named> names) {
@@ -175,6 +176,8 @@ std::string_view GroupName(Group group) {
       return "stream";
     case Group::kBitmap:
       return "bitmap";
+    case Group::kJson:
+      return "json";
     case Group::kRaft:
       return "raft";
   }

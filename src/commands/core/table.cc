@@ -75,6 +75,7 @@ uint32_t CategoriesOf(Group group) {
                                                         {Group::kGeo, kCatGeo},
                                                         {Group::kStream, kCatStream},
                                                         {Group::kBitmap, kCatBitmap},
+                                                        {Group::kJson, kCatJson},
                                                         {Group::kRaft, kCatAdmin | kCatDangerous}};
   for (const auto& [candidate, categories] : kCategories) {
     if (candidate == group) return categories;

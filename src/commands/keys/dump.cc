@@ -14,11 +14,14 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
+#include "keyspace/json/printer.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/decoder.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/types/hash_value.h"
+#include "keyspace/types/json_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/stream_value.h"
@@ -120,7 +123,7 @@ bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)>
 }
 
 // Stores a string together with its expiry. The functions for the other types ignore `at_ms`, and
-// Store() sets the expiry afterwards.
+// ExtendValue sets the expiry afterwards.
 void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
   StringSet(db, key, value.elements.front(), at_ms);
 }
@@ -174,15 +177,8 @@ void StoreStream(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t
   const keyspace::StreamWriter stored(db, key, std::move(value.stream));
 }
 
-void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
-  // Indexed by type.
-  constexpr void (*kStore[])(Db&, std::string_view, rdb::DecodedValue&, int64_t) = {
-#define KIWI_ROW(name) Store##name,
-      KIWI_TYPES(KIWI_ROW)
-#undef KIWI_ROW
-  };
-  kStore[static_cast<size_t>(value.type)](db, key, value, at_ms);
-  if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
+void StoreJson(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  JsonSet(db, key, value.document);
 }
 
 // Sets the key's last access time and LFU frequency from `use`. The access time is clamped to stay
@@ -258,55 +254,118 @@ void SplitCollection(keyspace::Type type, const keyspace::ElementCursor& whole,
   finish_piece();
 }
 
-}  // namespace
+// --- HoldForDump, HoldForDumpInPieces and ExtendValue for each type ---
 
-bool IsSlowToDump(const Object& object) {
-  if (object.memory_bytes() > kMaxBytesAtOnce) return true;
-  const keyspace::Type type = object.type();
-  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) return false;
-  return WalkElements(object).size > kMaxStepsAtOnce;
+using HeldValue = std::function<std::string()>;
+
+HeldValue HoldString(const Db& db, const Object& object) {
+  keyspace::StringScratch scratch;
+  const auto held =
+      std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
+  return [held] { return rdb::EncodeString(held->Bytes()); };
 }
 
-std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
+// Copying a stream is cheap, because the copy shares the original's data.
+HeldValue HoldStream(const Db& db, const Object& object) {
+  return [stream = StreamOf(object), access = db.access()] {
+    return rdb::EncodeStream(stream, access);
+  };
+}
+
+HeldValue HoldCollection(const Db& db, const Object& object) {
   const keyspace::Type type = object.type();
-  if (type == keyspace::Type::kString) {
-    keyspace::StringScratch scratch;
-    const auto held =
-        std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
-    return [held] { return rdb::EncodeString(held->Bytes()); };
-  }
-  if (type == keyspace::Type::kStream) {
-    // Copying a stream is cheap, because the copy shares the original's data.
-    return [stream = StreamOf(object), access = db.access()] {
-      return rdb::EncodeStream(stream, access);
-    };
-  }
   return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
           access = db.access()] { return rdb::EncodeCollection(type, cursor, access); };
 }
 
-HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
+HeldValue HoldJson(const Db& db, const Object& object) {
+  const auto held = std::make_shared<HeldString>(db.keyspace(), &object, JsonOf(object).packed());
+  return [held] { return rdb::EncodeDocument(ToText(json::Value(held->Bytes().data()))); };
+}
+
+HeldPieces HoldInOnePiece(const Db& db, const Object& object, size_t /*bytes_max*/) {
+  return [encode = HoldForDump(db, object), bytes = object.memory_bytes()](PieceSink sink) {
+    sink(encode(), bytes);
+  };
+}
+
+HeldPieces HoldStringInPieces(const Db& db, const Object& object, size_t bytes_max) {
+  if (!keyspace::StringCursor::Can(object)) return HoldInOnePiece(db, object, bytes_max);
+  const auto cursor =
+      std::make_shared<keyspace::StringCursor>(db.keyspace(), object, 0, StringLength(object));
+  return [cursor, bytes_max](PieceSink sink) { SplitString(*cursor, bytes_max, sink); };
+}
+
+HeldPieces HoldStreamInPieces(const Db& db, const Object& object, size_t bytes_max) {
+  return [stream = StreamOf(object), access = db.access(), bytes_max](PieceSink sink) {
+    SplitStream(stream, access, bytes_max, sink);
+  };
+}
+
+HeldPieces HoldCollectionInPieces(const Db& db, const Object& object, size_t bytes_max) {
   const keyspace::Type type = object.type();
-  // Each piece is sent with the key's name. Let pieces be at least as large as the name, to bound
-  // that overhead.
-  const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
-  if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
-    return [value = rdb::EncodeValue(object, db.access()),
-            bytes = object.memory_bytes()](PieceSink sink) { sink(value, bytes); };
-  }
-  if (type == keyspace::Type::kString) {
-    const auto cursor =
-        std::make_shared<keyspace::StringCursor>(db.keyspace(), object, 0, StringLength(object));
-    return [cursor, bytes_max](PieceSink sink) { SplitString(*cursor, bytes_max, sink); };
-  }
-  if (type == keyspace::Type::kStream) {
-    return [stream = StreamOf(object), access = db.access(), bytes_max](PieceSink sink) {
-      SplitStream(stream, access, bytes_max, sink);
-    };
-  }
   return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
           access = db.access(),
           bytes_max](PieceSink sink) { SplitCollection(type, cursor, access, bytes_max, sink); };
+}
+
+bool ExtendString(Db& db, std::string_view key, rdb::DecodedValue& value) {
+  StringAppend(db, key, value.elements.front());
+  return true;
+}
+
+bool ExtendStream(Db& db, std::string_view key, rdb::DecodedValue& value) {
+  ConvertUnixTimes(db, value.stream);
+  const keyspace::StreamWriter stream(db, key);
+  return value.stream.last_id == stream->last_id &&
+         MergeStream(value.stream, *stream, [](size_t) {});
+}
+
+bool NeverExtend(Db&, std::string_view, rdb::DecodedValue&) { return false; }
+
+// How the values of one type leave and enter the keyspace. The defaults suit collections.
+struct Transfer {
+  void (*store)(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms);
+  HeldValue (*hold)(const Db& db, const Object& object) = HoldCollection;
+  HeldPieces (*hold_in_pieces)(const Db&, const Object&, size_t) = HoldCollectionInPieces;
+  // Adds a later piece to the key. Null if `store` does that too.
+  bool (*extend)(Db& db, std::string_view key, rdb::DecodedValue& value) = nullptr;
+};
+
+constexpr Transfer kStringTransfer = {StoreString, HoldString, HoldStringInPieces, ExtendString};
+constexpr Transfer kListTransfer = {StoreList};
+constexpr Transfer kSetTransfer = {StoreSet};
+constexpr Transfer kZsetTransfer = {StoreZset};
+constexpr Transfer kHashTransfer = {StoreHash};
+constexpr Transfer kStreamTransfer = {StoreStream, HoldStream, HoldStreamInPieces, ExtendStream};
+// A part of a document is no valid value, so a document is one piece, however large.
+constexpr Transfer kJsonTransfer = {StoreJson, HoldJson, HoldInOnePiece, NeverExtend};
+
+const Transfer& TransferOf(keyspace::Type type) {
+  static constexpr Transfer kTransfers[] = {
+#define KIWI_ROW(name) k##name##Transfer,
+      KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  };
+  return kTransfers[static_cast<size_t>(type)];
+}
+
+}  // namespace
+
+bool IsSlowToDump(const Object& object) {
+  if (object.memory_bytes() > kMaxBytesAtOnce) return true;
+  return RowOf(object.type()).cursor != nullptr && WalkElements(object).size > kMaxStepsAtOnce;
+}
+
+std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
+  return TransferOf(object.type()).hold(db, object);
+}
+
+HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
+  // Each piece is sent with the key's name. Let pieces be at least as large as the name, to bound
+  // that overhead.
+  const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
+  return TransferOf(object.type()).hold_in_pieces(db, object, bytes_max);
 }
 
 void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
@@ -317,20 +376,13 @@ void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_
 
 bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use) {
+  const Transfer& transfer = TransferOf(value.type);
   const Object* const present = db.FindNoTouch(key);
   if (present != nullptr && present->type() != value.type) return false;
-  if (present != nullptr && value.type == keyspace::Type::kString) {
-    StringAppend(db, key, value.elements.front());
-    return true;
-  }
-  if (present != nullptr && value.type == keyspace::Type::kStream) {
-    ConvertUnixTimes(db, value.stream);
-    const keyspace::StreamWriter stream(db, key);
-    return value.stream.last_id == stream->last_id &&
-           MergeStream(value.stream, *stream, [](size_t) {});
-  }
+  if (present != nullptr && transfer.extend != nullptr) return transfer.extend(db, key, value);
   if (keyspace::HasPassed(at_ms, db.access().expiry_ms()) || HasNoLiveField(db, value)) return true;
-  Store(db, key, value, at_ms);
+  transfer.store(db, key, value, at_ms);
+  if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
   NoteUse(db, key, use);
   return true;
 }
@@ -345,7 +397,10 @@ bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
   int64_t bytes_left = bytes_max;
-  const bool valid = rdb::DecodeValue(body, value, &bytes_left);
+  // Version 0.9 refuses the data of any module before it has decoded anything.
+  const bool too_new = ctx.db.access().feature_level < keyspace::kJsonLevel &&
+                       body.starts_with(static_cast<char>(rdb::TypeCode::kModule2));
+  const bool valid = !too_new && rdb::DecodeValue(body, value, &bytes_left);
   if (bytes_left < 0) {
     RefuseOverBudget(ctx);
     return false;
@@ -357,7 +412,8 @@ bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value
     const auto elements =
         static_cast<int64_t>(value->elements.size() + value->fields.size() + value->scores.size());
     Spend(ctx.budget, {.work = elements * kElementWork + static_cast<int64_t>(body.size()) + bytes,
-                       .growth = std::max(bytes, elements * kElementGrowth)});
+                       .growth = std::max({bytes, elements * kElementGrowth,
+                                           static_cast<int64_t>(value->document.size())})});
   }
   if (!valid) ctx.reply.Error("ERR Bad data format");
   return valid;

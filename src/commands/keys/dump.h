@@ -41,7 +41,7 @@ struct KeyUsage {
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
 // Works like RestoreValue, but appends to the key's value. Returns false if `value` has another
-// type, or is a stream piece that does not continue the stored stream.
+// type, or is a piece that cannot continue the stored value.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
 

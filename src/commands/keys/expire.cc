@@ -147,7 +147,7 @@ constexpr CommandSpec kExpireCommands[] = {
          {.keys = {2, -1, 1}, .key_flags = kKeyRM | kKeyDelete},
          {"", "", "O(N) where N is the number of keys",
           "Deletes those of the keys that have not changed since a log index."},
-         {.events = {'e', "evicted", EventRule::kEvicts}}),
+         {.events = {'e', "evicted", EventRule::kRemoves}}),
     Spec("_migrated", RemoveMigrated, 3, kWrite | kFast | kInternal, OneKey(kKeyRM | kKeyDelete),
          {"", "", "O(1)",
           "Deletes a key that another server has, unless it has changed since a log index."},

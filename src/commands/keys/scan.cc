@@ -6,12 +6,14 @@
 #include "base/glob.h"
 #include "base/numbers.h"
 #include "base/random.h"
+#include "base/text.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/key_cursor.h"
 
 namespace kiwi::commands {
@@ -40,16 +42,20 @@ bool TooManyStars(std::string_view glob) {
   return stars > kMaxStars;
 }
 
-std::optional<keyspace::Type> TypeNamed(std::string_view name) {
+std::optional<keyspace::Type> TypeNamed(std::string_view name, uint64_t feature_level) {
   using keyspace::Type;
+  // A script must get the same reply on the nodes of version 0.9.
+  if (feature_level < keyspace::kJsonLevel && EqualsIgnoreCase(name, "rejson-rl"))
+    return std::nullopt;
 #define KIWI_ROW(type) \
-  if (EqualsIgnoreCase(name, TypeName(Type::k##type))) return Type::k##type;
+  if (EqualsIgnoreCase(name, AsciiLower(TypeName(Type::k##type)))) return Type::k##type;
   KIWI_TYPES(KIWI_ROW)
 #undef KIWI_ROW
   return std::nullopt;
 }
 
-void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, ScanOptions* options) {
+void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, uint64_t feature_level,
+                      ScanOptions* options) {
   while (parser.More()) {
     if (parser.Eat("count", 1)) {
       const int64_t count = parser.Int();
@@ -59,7 +65,7 @@ void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, ScanOp
       options->match = KeyPattern(parser.Next(), budget);
     } else if (scanned == Scanned::kKeys && parser.Eat("type", 1)) {
       const std::string_view name = UpToNul(parser.Next());
-      options->type = TypeNamed(name);
+      options->type = TypeNamed(name, feature_level);
       if (!options->type) parser.Fail("ERR unknown type name '" + std::string(name) + "'");
     } else if (parser.EatFlag("novalues", &options->names_only)) {
       parser.Require(scanned == Scanned::kHash, "ERR NOVALUES option can only be used in HSCAN");
@@ -74,7 +80,7 @@ void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, ScanOp
 bool AsksForFewKeys(Args args) {
   ArgParser parser(args, 2);
   ScanOptions options;
-  ParseScanOptions(parser, Scanned::kKeys, nullptr, &options);
+  ParseScanOptions(parser, Scanned::kKeys, nullptr, keyspace::kNewestFeatureLevel, &options);
   return options.count <= kShortCount;
 }
 
@@ -117,7 +123,7 @@ bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor) {
 
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options) {
   ArgParser parser(ctx.args, first);
-  ParseScanOptions(parser, scanned, ctx.budget, options);
+  ParseScanOptions(parser, scanned, ctx.budget, ctx.db.access().feature_level, options);
   return parser.Check(ctx);
 }
 

@@ -9,4 +9,5 @@
   ROW(Set)              \
   ROW(Zset)             \
   ROW(Hash)             \
-  ROW(Stream)
+  ROW(Stream)           \
+  ROW(Json)

@@ -16,11 +16,12 @@
 
 namespace kiwi::keyspace {
 
-// Reads a range of a string that is too long to copy while holding the stripe lock.
+// Reads a range of a string, or of a document's block, that is too long to copy while holding the
+// stripe lock.
 class StringCursor {
  public:
-  // Returns true if a StringCursor can read the string, which must be stored in a Blob.
-  static bool Can(const Object& object) { return object.encoding() == kStringBlob; }
+  // Returns true if a StringCursor can read the value, which must be stored in a Blob.
+  static bool Can(const Object& object) { return object.has_body(); }
   StringCursor(Keyspace& keyspace, const Object& object, size_t offset, size_t size)
       : size_(size), cursor_(keyspace, static_cast<Blob&>(*object.body()), offset, size) {}
 

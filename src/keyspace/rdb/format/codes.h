@@ -82,6 +82,16 @@ inline constexpr size_t kInt32CharsMax = 11;
 inline constexpr uint64_t kPlainNode = 1;
 inline constexpr uint64_t kListpackNode = 2;
 
+// The data of a module starts with the module's id: the nine letters of a name, and a version in
+// the lowest ten bits. Each part of the data starts with a ModulePart.
+inline constexpr uint64_t kModuleVersionMask = 0x3ff;
+enum class ModulePart : uint8_t { kEnd, kSigned, kUnsigned, kFloat, kDouble, kText };
+
+// A JSON document is data of the module "ReJSON-RL", and has one part of kText.
+inline constexpr uint64_t kJsonModule = 0x45e25238df912c00;
+inline constexpr uint64_t kJsonTextId = kJsonModule | 3;  // The part is JSON text.
+inline constexpr uint64_t kJsonCborId = kJsonModule | 4;  // Redis 8.8 writes CBOR instead.
+
 // A raw stream ID consists of two big-endian 64-bit numbers.
 inline constexpr size_t kRawIdBytes = 16;
 

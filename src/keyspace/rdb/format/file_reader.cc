@@ -14,13 +14,16 @@ namespace {
 constexpr size_t kBufferBytes = size_t{64} << 10;
 constexpr std::string_view kFirstHeaderWithChecksum = "REDIS0005";
 
-// Skips a value. If the value belongs to a module, marks the entry as unsupported.
+// Skips a value. If the value belongs to a module that Kiwi lacks, marks the entry as unsupported.
 class Skipper final : public ValueVisitor {
  public:
   explicit Skipper(FileEntry* entry) : entry_(entry) {}
 
-  bool OnModule(const std::string& name) override {
-    entry_->unsupported = "data of the module " + name + ", which Kiwi does not have";
+  bool OnModule(const std::string& name, uint64_t version) override {
+    entry_->unsupported =
+        name == "ReJSON-RL"
+            ? "a JSON document in encoding " + std::to_string(version) + ", which Kiwi cannot read"
+            : "data of the module " + name + ", which Kiwi does not have";
     return true;
   }
 

@@ -1,5 +1,6 @@
 #include "keyspace/rdb/format/value_parser.h"
 
+#include <algorithm>
 #include <limits>
 #include <utility>
 
@@ -236,8 +237,20 @@ class ValueParser {
 
   bool Module() {
     uint64_t id = 0;
-    return in_.ReadLength(&id) && visitor_.OnModule(ModuleName(id)) &&
-           SkipModuleParts(in_, ModuleName(id));
+    if (!in_.ReadLength(&id)) return false;
+    if (id != kJsonTextId && id != kJsonCborId) {
+      return visitor_.OnModule(ModuleName(id), id & kModuleVersionMask) &&
+             SkipModuleParts(in_, ModuleName(id));
+    }
+    std::string bytes;
+    return Part(ModulePart::kText) && String(&bytes) && Part(ModulePart::kEnd) &&
+           visitor_.OnDocument(id, std::move(bytes));
+  }
+
+  bool Part(ModulePart expected) {
+    uint64_t part = 0;
+    return in_.ReadLength(&part) &&
+           (part == static_cast<uint64_t>(expected) || in_.Fail("a JSON document is malformed"));
   }
 
   const Layout& layout_;
@@ -261,12 +274,12 @@ bool ReadRawId(Input& in, EntryId* id) {
 }
 
 bool SkipModuleParts(Input& in, const std::string& module) {
-  enum : uint8_t { kEnd = 0, kSigned = 1, kUnsigned = 2, kFloat = 3, kDouble = 4, kText = 5 };
+  using enum ModulePart;
   uint64_t part = 0;
   uint64_t number = 0;
   bool ok = true;
   while (ok && in.ReadLength(&part)) {
-    switch (part) {
+    switch (ModulePart(std::min<uint64_t>(part, UINT8_MAX))) {
       case kEnd:
         return true;
       case kSigned:

@@ -89,8 +89,10 @@ class ValueVisitor {
   }
   virtual bool OnProducerCounters(uint64_t /*added*/, uint64_t /*duplicates*/) { return true; }
 
-  // Receives the name of a module, whose data the parser then skips.
-  virtual bool OnModule(const std::string& /*name*/) { return true; }
+  // Receives a JSON document. `id` is kJsonTextId or kJsonCborId.
+  virtual bool OnDocument(uint64_t /*id*/, std::string&& /*bytes*/) { return true; }
+  // Receives the name and version of any other module, whose data the parser then skips.
+  virtual bool OnModule(const std::string& /*name*/, uint64_t /*version*/) { return true; }
 };
 
 // Skips the numbers and strings that a module has stored, up to their end mark.

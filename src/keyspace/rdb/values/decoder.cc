@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "base/numbers.h"
+#include "keyspace/json/parser.h"
 #include "keyspace/rdb/format/value_parser.h"
 #include "keyspace/rdb/values/packed.h"
 #include "keyspace/settings.h"
@@ -17,11 +18,10 @@ namespace {
 
 static_assert(Input::kStringBytesMax == keyspace::kStringBytesMax);
 
-// Reads a type code. Returns null unless Kiwi can store values of that type.
+// Reads a type code. Returns null if it is unknown.
 const Layout* ReadLayout(Input& in) {
   TypeCode code{};
-  const Layout* const layout = in.ReadFixed(&code) ? FindLayout(code) : nullptr;
-  return layout != nullptr && layout->kind != ValueKind::kModule ? layout : nullptr;
+  return in.ReadFixed(&code) ? FindLayout(code) : nullptr;
 }
 
 // Returns true if there is at least one item and no name occurs twice.
@@ -83,6 +83,16 @@ class ElementDecoder final : public ValueVisitor {
     }
     return true;
   }
+
+  // Only kiwi-ctl reads CBOR, so that applying a write depends on no second parser.
+  bool OnDocument(uint64_t id, std::string&& text) override {
+    if (id != kJsonTextId) return false;
+    bytes_left_ -= static_cast<int64_t>(json::ParserBytes(text));
+    json::Meter meter = json::Meter::Unlimited();
+    return bytes_left_ >= 0 && json::Parse(text, meter, &value_.document).ok();
+  }
+
+  bool OnModule(const std::string& /*name*/, uint64_t /*version*/) override { return false; }
 
  private:
   bool UnpackWithin(Packing packing, std::string_view block, std::vector<std::string>* elements) {
@@ -267,6 +277,10 @@ class SizeEstimator final : public ValueVisitor {
     return true;
   }
 
+  bool OnDocument(uint64_t /*id*/, std::string&& /*bytes*/) override {
+    return Add(json::PackedBytesMax(string_bytes_) - string_bytes_);
+  }
+
   // The names of the following parts of a stream have been counted by ConsumeString.
   bool OnGroup(std::string_view /*name*/, EntryId /*last_id*/,
                std::optional<uint64_t> /*entries_read*/) override {
@@ -331,6 +345,7 @@ bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left
       return parse(keyspace::Type::kStream, stream) && in.rest().empty();
     }
     case ValueKind::kModule:
+      return parse(keyspace::Type::kJson, elements);
     case ValueKind::kArray:
       break;
   }

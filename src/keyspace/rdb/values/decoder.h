@@ -23,6 +23,7 @@ struct DecodedValue {
   std::vector<int64_t> field_expiries;
   std::vector<std::pair<std::string, double>> scores;
   keyspace::Stream stream;  // The times in its consumer groups are Unix times.
+  std::string document;     // In the packed form.
 };
 
 // Decodes the body of a DUMP payload into *value, which must be newly constructed. Returns false if

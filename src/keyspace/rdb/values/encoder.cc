@@ -4,10 +4,12 @@
 
 #include "base/check.h"
 #include "base/coding.h"
+#include "keyspace/json/printer.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/packed.h"
 #include "keyspace/scripts.h"
+#include "keyspace/types/json_value.h"
 #include "keyspace/types/listpack.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
@@ -175,6 +177,17 @@ std::string EncodeString(std::string_view bytes) {
   return out;
 }
 
+std::string EncodeDocument(std::string_view text) {
+  std::string out;
+  out.reserve(text.size() + 48);  // room for the header and the DUMP footer
+  PutFixed(&out, TypeCode::kModule2);
+  PutLength(&out, kJsonTextId);
+  PutLength(&out, static_cast<uint64_t>(ModulePart::kText));
+  PutString(&out, text);
+  PutLength(&out, static_cast<uint64_t>(ModulePart::kEnd));
+  return out;
+}
+
 std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& access,
                          Audience audience) {
   const TypeCode code = CodeOf(stream, audience);
@@ -214,8 +227,7 @@ std::string EncodeCollection(Type type, const ElementCursor& cursor,
     case Type::kHash:
       if (cursor.has_expiring_fields) return EncodeExpiringHash(cursor, access);
       return EncodeElements(TypeCode::kHash, cursor);
-    case Type::kString:
-    case Type::kStream:
+    default:
       break;
   }
   KIWI_CHECK(false, "the type is not a collection");
@@ -232,6 +244,7 @@ std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessCo
     return EncodeString(StringBytes(object, scratch));
   }
   if (type == Type::kStream) return EncodeStream(StreamOf(object), access, audience);
+  if (type == Type::kJson) return EncodeDocument(json::ToText(JsonOf(object)));
   return EncodeCollection(type, WalkElements(object, EncodedRange(type)), access);
 }
 

@@ -23,9 +23,10 @@ enum class Audience : uint8_t { kClient, kReplica };
 std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
                         Audience audience = Audience::kClient);
 
-// EncodeString, EncodeStream and EncodeCollection need no stripe lock if the caller passes a copy
-// of the value, or a cursor from HoldElements.
+// The functions for single types need no stripe lock if the caller passes a copy of the value, or a
+// cursor from HoldElements.
 std::string EncodeString(std::string_view bytes);
+std::string EncodeDocument(std::string_view text);  // Takes JSON text.
 std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
                          Audience audience = Audience::kClient);
 // Encodes a list, set, sorted set or hash. `cursor` must have been opened with EncodedRange(type).

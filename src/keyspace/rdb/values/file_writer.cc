@@ -118,6 +118,7 @@ Status FileWriter::AddKeys(const keyspace::Db& db) {
       PutFixed(&buffer_, Opcode::kExpiresAtMs);
       PutFixed(&buffer_, static_cast<uint64_t>(db.access().ToUnixMs(object.expire_at_ms())));
     }
+    has_documents_ |= object.type() == keyspace::Type::kJson;
     // The key goes between the type code and the data.
     const std::string value = redis_dialect_ && object.has_expiring_fields()
                                   ? EncodeExpiringHashForRedis(object, db.access())

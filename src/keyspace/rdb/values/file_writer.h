@@ -40,6 +40,7 @@ class FileWriter {
   Status End();
 
   uint64_t bytes() const { return bytes_; }
+  bool has_documents() const { return has_documents_; }  // Only a server with JSON loads them.
 
  private:
   void AddAux(std::string_view name, std::string_view value);
@@ -47,6 +48,7 @@ class FileWriter {
 
   const Write write_;
   bool redis_dialect_ = false;
+  bool has_documents_ = false;
   std::string buffer_;
   uint64_t checksum_ = 0;
   uint64_t bytes_ = 0;
