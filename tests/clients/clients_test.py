@@ -189,6 +189,13 @@ def test_a_program_survives_behind_a_load_balancer(start_cluster, node_modules, 
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("library, protocol", [("redis-4", 2), ("redis-5", 2), ("redis", 2), ("redis", 3)])
+def test_the_json_calls_of_node_redis_work(node, node_modules, library, protocol):
+    subprocess.run(["node", HERE / "documents.js", library, str(node.port), str(protocol)], check=True,
+                   env={**os.environ, "NODE_PATH": str(node_modules)}, timeout=ANSWER_SECONDS)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 3], ids=["standalone", "replicated"])
 def test_bullmq_loses_no_job_beside_a_full_cache(start_cluster, node_modules, nodes):
     cluster = start_cluster(full_cache.OPTIONS, nodes)

@@ -19,6 +19,7 @@ STREAM_KEYS = [b"x0", b"x0", b"x1", b"{t}x"]
 GROUPS = [b"g0", b"g0", b"g1"]
 CONSUMERS = [b"c0", b"c1", b"c2", b"7"]
 GEO_KEYS = [b"g0", b"g1"]
+JSON_KEYS = [b"j0", b"j1"]  # Only the matrix uses these, because the reference has no JSON.
 DISTANCES = b"gd"  # where distances are stored
 PLACES = [b"0", b"180", b"-180", b"85.05112878", b"-85.05112878", b"85.05112879", b"90", b"181", b"x"]
 KEYS = (STRING_KEYS + HASH_KEYS + SET_KEYS + ZSET_KEYS + LIST_KEYS + HLL_KEYS + STREAM_KEYS +

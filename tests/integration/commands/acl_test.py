@@ -108,7 +108,9 @@ def test_replies_match_redis(node, reference):
 
     for call in CALLS:
         a, b = both(*call)
-        expect(sorted(a) == sorted(b) if call == ("acl", "cat") else a == b and type(a) is type(b), call, a, b)
+        if call == ("acl", "cat"):
+            a, b = sorted(a), sorted([*b, b"json"])
+        expect(a == b and type(a) is type(b), call, a, b)
     for i, rules in enumerate(RULES):
         name = f"u{i}"
         a, b = both("ACL", "SETUSER", name, *rules)

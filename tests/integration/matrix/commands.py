@@ -24,7 +24,8 @@ LEFT_OUT = {
     "raft.rotate_key",  # It needs a node with keys.
     "shard|init",  # It would turn the cluster into a shard for all later cells.
 }
-# These calls add to those of the generator. VALUE is the argument that can be large, and PORT is another server's.
+# These calls add to those of the generator. VALUE is the argument that can be large, TEXT is a JSON string that can be
+# large, and PORT is another server's.
 EXAMPLES = f"""
     BZPOPMIN z0 z1 0.001; BZPOPMAX z0 0.001; BZMPOP 0.001 2 z0 z1 MIN; BZMPOP 0.001 1 z0 MAX COUNT 1000
     XREAD BLOCK 1 STREAMS x0 0; XREADGROUP GROUP g0 c0 BLOCK 1 STREAMS x0 >; SPOP s0; SPOP s1 2
@@ -56,6 +57,14 @@ EXAMPLES = f"""
     XADD x0 IDMP p VALUE * f v; XADD x1 IDMPAUTO p MAXLEN 2 * f VALUE; XCFGSET x0 IDMP-DURATION 5000 IDMP-MAXSIZE 2
     XIDMPRECORD x0 p VALUE 1-1; XNACK x0 g0 SILENT IDS 2 1-1 5-1; XNACK x1 g0 FATAL IDS 1 2-1 FORCE
     XREADGROUP GROUP g0 c1 CLAIM 0 STREAMS x0 >; XREADGROUP GROUP g0 c1 COUNT 2 CLAIM 9000000 NOACK STREAMS x1 >
+    JSON.SET j0 $ TEXT; JSON.SET j0 $ '{{"f1":1,"t":true,"s":"","a":[[],1],"o":{{}}}}'; JSON.SET j0 VALUE TEXT NX
+    JSON.SET j1 $..* TEXT XX; JSON.MSET j0 VALUE TEXT; JSON.MSET j0 $.a[*] TEXT j1 $.s TEXT
+    JSON.MERGE j0 VALUE TEXT; JSON.MERGE j1 $..* '{{"f1":null,"m":[1]}}'; JSON.DEL j0 VALUE; JSON.DEL j1 $.a[?@>2]
+    JSON.FORGET j0 $..f1; JSON.CLEAR j0 $.*; JSON.TOGGLE j0 $..t; JSON.NUMINCRBY j0 $..* 1; JSON.NUMMULTBY j1 f1 1.5
+    JSON.STRAPPEND j0 $..s TEXT; JSON.ARRAPPEND j0 $.a TEXT; JSON.ARRINSERT j0 $..a 1 TEXT; JSON.ARRPOP j0 $.a 1
+    JSON.ARRTRIM j0 $.a 1 -2; JSON.GET j0; JSON.GET j0 INDENT VALUE $..*; JSON.GET j1 NEWLINE VALUE $[?@==$.a] VALUE
+    JSON.MGET j0 j1 $; JSON.TYPE j0 $..*; JSON.STRLEN j0 $.s; JSON.ARRLEN j0 $..a; JSON.ARRINDEX j0 $.a TEXT 1 -1
+    JSON.OBJLEN j0; JSON.OBJKEYS j0 $; JSON.RESP j0 $..*; JSON.DEBUG MEMORY j0 $.*
 """
 # The reference has the commands that take these options, but not the options.
 NEWER_OPTIONS = {b"IFNE", b"IFDEQ", b"IFDNE", b"BYPOLYGON", b"KEEPREF", b"DELREF", b"ACKED",
@@ -68,6 +77,14 @@ def has_newer_option(args):
 
 class Value(bytes):
     """An argument that may have any length."""
+
+
+PLACEHOLDERS = {"VALUE": Value(b"v"), "TEXT": Value(b'"v"')}
+
+
+def quoted_like(word, content):
+    """Returns a replacement for `word`, which is a JSON string if `word` is one."""
+    return b'"%s"' % content if word.startswith(b'"') else content
 
 
 class WellFormedGenerator(Generator):
@@ -177,7 +194,7 @@ def known_calls(seed):
     """Returns {first one or two words: {set of options: calls}}, so that a rare option is chosen as often as any."""
     generator = WellFormedGenerator(seed)
     calls = [args for i in range(ROUNDS) for args in generator.all_forms(seed * ROUNDS + i)]
-    calls += [[Value(b"v") if word == "VALUE" else word.encode() for word in shlex.split(example)]
+    calls += [[PLACEHOLDERS.get(word, word.encode()) for word in shlex.split(example)]
               for line in EXAMPLES.strip().splitlines() for example in line.split(";")]
     calls.append([b"RESTORE-ASKING", b"k0", b"0", PAYLOADS[0], b"REPLACE"])
     by_name = collections.defaultdict(lambda: collections.defaultdict(list))
@@ -214,7 +231,8 @@ class Calls:
         variants = self._with_value if size.unit == "argument_bytes" else self._variants
         args = list(chance.choice(chance.choice(variants)))
         if size.unit == "argument_bytes":
-            args[chance.choice([i for i, arg in enumerate(args) if isinstance(arg, Value)])] = b"A" * size.amount
+            at = chance.choice([i for i, arg in enumerate(args) if isinstance(arg, Value)])
+            args[at] = quoted_like(args[at], b"A" * (size.amount - len(quoted_like(args[at], b""))))
         elif size.unit == "arguments":
             args = self._lengthen(args, size.amount)
         elif size.unit == "elements" and self.command.name.endswith("scan"):

@@ -6,7 +6,8 @@ from testing import redis_diff
 from testing.command_generator import DISTANCES
 from testing.resp import info, ok
 
-HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Valkey does not know these two types of payload.
+JSON_DOCUMENT = 7  # The scratch Valkey does not know these three types of payload.
+HASH_WITH_EXPIRING_FIELDS = 22
 STREAM_OF_REDIS_8 = 27
 
 
@@ -39,6 +40,8 @@ class DataReader:
     def _digest(self, payload, has_distances):
         if payload[0] == HASH_WITH_EXPIRING_FIELDS:
             return "+hash", payload
+        if payload[0] == JSON_DOCUMENT:
+            return "+ReJSON-RL", payload
         call = self._scratch.call
         assert call("RESTORE", "value", 0, payload, "REPLACE") == "+OK"
         kind = call("TYPE", "value")

@@ -23,8 +23,8 @@ DIFFERENCES = [
     # Replies
     Difference("These replies describe the server, its clients or its memory.",
                r"^(\w+\|help|(acl|client|cluster|command|commandlog|latency|memory|slowlog)\|.*"
-               r"|function\|(dump|list|stats)|hello|info|lastsave|lolwut|role|time|wait)/", "reply"),
-    Difference("Kiwi has neither modules nor a script debugger, and its cluster changes by RAFT commands.",
+               r"|module\|list|function\|(dump|list|stats)|hello|info|lastsave|lolwut|role|time|wait)/", "reply"),
+    Difference("Kiwi loads no modules and has no script debugger, and its cluster changes by RAFT commands.",
                r"^(module\||script\|debug|(cluster\||replicaof|slaveof|failover).*/cluster_mode/)", "error", "^.ERR"),
     Difference("Valkey 9.1 allows CLUSTER REPLICATE more arguments. Only Valkey replicates CLUSTER SETSLOT.",
                r"^cluster\|(replicate|setslot)/", "error", "(?i)<> .ERR (wrong number of arg|write commands)"),

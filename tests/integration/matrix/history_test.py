@@ -41,6 +41,7 @@ def grow_and_shrink(key, name):
     members = [prefix + b"%d" % i for i in gone for prefix in (b"", b"f")]
     shrink = {"string": [("APPEND", key, "0")], "hash": [("HDEL", key, *members)], "set": [("SREM", key, *members)],
               "list": [("LTRIM", key, 5, 300), ("LREM", key, 0, 200)], "hyperloglog": [("PFCOUNT", key)],
+              "json": [("JSON.ARRTRIM", key, "$.a", 0, 5), ("JSON.DEL", key, f"$[?@ >= {values.FEW}]")],
               "stream": [("XDEL", key, *(f"{i}-1" for i in gone))]}.get(kind, [("ZREM", key, *members)])
     grow = values.build(kind, variant, count, 0)
     return [[key if arg == "value" else arg for arg in command] for command in grow] + shrink

@@ -74,6 +74,7 @@ class Side:
         if self._spread:
             self._waker.call("CLIENT", "SETNAME", "admin")
         self._sentinels = 0
+        self._replica_follows = True
         self.write(("CLIENT", "SETNAME", "admin"))
         self.control(("CLIENT", "SETNAME", "admin"), *[("READONLY",)] * condition.needs_one_slot)
         self._load_scripts()
@@ -111,6 +112,9 @@ class Side:
 
     def observe(self, scenario):
         """Runs a scenario, and returns what was seen of each aspect."""
+        # Valkey 8.1 can hold neither documents nor fields that expire.
+        group = scenario.command.group
+        replica = self._replica_if(group != "json" and (scenario.in_reference or group != "hash"))
         self._prepare(scenario)
         self._listen(scenario)
         seen = self._run(scenario)
@@ -119,8 +123,6 @@ class Side:
         seen["acl_log"] = sorted([entry[field] for field in ACL_LOG_FIELDS] for entry in map(as_dict, denied))
         seen["tracked"] = [info(self.admin, "stats")["tracking_total_keys"]]
         seen["monitor"] = self._monitored() if scenario.monitored else []
-        # Valkey 8.1 cannot hold fields that expire, so Kiwi may have disconnected the replica.
-        replica = self._replica if scenario.in_reference or scenario.command.group != "hash" else None
         self._catch_up(replica)
         seen["events"], seen["invalidations"] = self._pushes()
         seen["data"] = self._reader.read(self.admin, SENTINEL)
@@ -131,17 +133,21 @@ class Side:
             while client.read() != "RESET":
                 pass
         assert self._actor.call("RESET") == "+RESET", "there are more replies than requests"
-        if scenario.command.group == "scripting":
+        if group == "scripting":
             self._load_scripts()
-        if self._replica and not replica:
-            self._reconnect_replica()
         return seen
 
-    def _reconnect_replica(self):
-        self.write(("FLUSHALL",))
-        self._catch_up()
-        ok(self._replica.command("REPLICAOF", "NO", "ONE"))
-        replication.follow(self._replica, self._node)
+    def _replica_if(self, wanted):
+        """Connects or disconnects the replica, and returns it if it follows."""
+        if self._replica and wanted != self._replica_follows:
+            self._replica_follows = wanted
+            self.write(("FLUSHALL",))
+            self._catch_up()
+            if wanted:
+                replication.follow(self._replica, self._node)
+            else:
+                ok(self._replica.command("REPLICAOF", "NO", "ONE"))
+        return self._replica if wanted else None
 
     def _load_scripts(self):
         self.write(("FUNCTION", "LOAD", "REPLACE", LIBRARY), ("EVAL", SCRIPT, 1, SENTINEL, "DEL", SENTINEL))

@@ -12,7 +12,7 @@ import string
 import typing
 
 from matrix import values
-from matrix.commands import Value, derived_call, known_calls
+from matrix.commands import Value, derived_call, known_calls, quoted_like
 from testing.resp import RespError, encode, ok
 
 KEY = b"key0"
@@ -43,6 +43,8 @@ def nth(word, n):
     """Returns the nth word of the same sort. Most of them name an element of a value from values.build."""
     if is_option(word) or b"." in word:  # A fraction may be a timeout.
         return word
+    if word.startswith(b'"'):
+        return quoted_like(word, nth(word[1:-1], n))
     if re.fullmatch(rb"\d+-[\d*]+", word):
         return b"%d-1" % (int(word.split(b"-")[0]) + n)
     return b"%d" % (n % 80) if re.fullmatch(rb"-?\d+", word) else b"%s%d" % (word.rstrip(b"0123456789"), n)
@@ -114,7 +116,7 @@ class Call:
         return [scale.long if self.words.index(key) in self.long else key for key in self.sources] or [scale.long]
 
     def args(self, scale):
-        args = [scale.long if i in self.long else word for i, word in enumerate(self.words)]
+        args = [quoted_like(word, scale.long) if i in self.long else word for i, word in enumerate(self.words)]
         if not self.repeat:
             return args
         # Lua's unpack returns at most 8000 values.
@@ -148,7 +150,7 @@ class Recipe:
             long = self.shape == "long"
             count = 100 if self.shape == "packed" else scale.many
             seed = values.build(self.kind, int(long), count, long)
-        words = {"value": KEY, b"L": scale.long}
+        words = {"value": KEY, b"L": scale.long, b'"L"': b'"%s"' % scale.long}
         return [[words.get(word, word) for word in request] for request in seed] + \
             [request for step in self.steps for request in step.requests(scale)]
 
@@ -211,7 +213,7 @@ class Probe:
             if word in names:
                 return names[word]
             if isinstance(word, Value):
-                return b"f1"
+                return quoted_like(word, b"f1")
             if word.isalpha() and len(word) > 2:
                 return word.upper()
             return next((new for old, new in USUAL_WORDS.items() if re.fullmatch(old, word)), word)

@@ -1,13 +1,16 @@
 """The values that a command finds at its keys. The name of a key decides its type, as in the command generator."""
 import functools
+import json
 
 from testing import command_generator as names
 from testing.resp import ok
+from testing.server import NO_DISK, Server
 
 FEW = 8  # A small collection has this many elements.
 KEYS = {"string": names.STRING_KEYS, "bitmap": names.STRING_KEYS, "hash": names.HASH_KEYS, "set": names.SET_KEYS,
         "sorted-set": names.ZSET_KEYS, "lexical": names.LEX_KEYS, "list": names.LIST_KEYS,
-        "stream": names.STREAM_KEYS, "hyperloglog": names.HLL_KEYS + names.COUNTED_KEYS, "geo": names.GEO_KEYS}
+        "stream": names.STREAM_KEYS, "hyperloglog": names.HLL_KEYS + names.COUNTED_KEYS, "geo": names.GEO_KEYS,
+        "json": names.JSON_KEYS}
 NEW_GROUPS = [("XGROUP", "CREATE", "value", group, 0, "MKSTREAM") for group in ("g0", "g1")]
 
 
@@ -33,6 +36,9 @@ def build(kind, variant, count, long_bytes):
         members[0] = numbers[0] = long
     if kind == "string":
         return [("SET", "value", long or (b"some text" if variant else b"10"))]
+    if kind == "json":
+        document = {f"f{i + variant}": i for i in range(count)} | {"t": True, "s": "", "a": list(range(count)), "o": {}}
+        return [("JSON.SET", "value", "$", json.dumps(document)), ("JSON.SET", "value", "$.s", b'"%s"' % long)]
     if kind == "hash":
         return [("HSET", "value", *(part for pair in zip(fields, numbers) for part in pair))]
     if kind in ("set", "list", "hyperloglog"):
@@ -47,7 +53,7 @@ def build(kind, variant, count, long_bytes):
 
 
 class Values:
-    """Makes each value once, on a scratch Valkey, as a payload for RESTORE."""
+    """Makes each value once, on a scratch Valkey, as a payload for RESTORE. A scratch Kiwi makes the documents."""
 
     def __init__(self, scratch):
         self.port = scratch.port
@@ -60,6 +66,11 @@ class Values:
     def empty_stream(self):
         return self._dump(("stream", 0), 0, 0)
 
+    @functools.cached_property
+    def _kiwi(self):
+        return Server(NO_DISK).start().client()
+
     def _dump(self, kind, count, long_bytes):
         commands = [("DEL", "value"), *build(*kind, count, long_bytes), ("DUMP", "value")]
-        return list(map(ok, self._client.pipeline(commands)))[-1]
+        client = self._kiwi if kind[0] == "json" else self._client
+        return list(map(ok, client.pipeline(commands)))[-1]

@@ -1,5 +1,6 @@
 """Migrates keys that are large, or written or expiring meanwhile."""
 import itertools
+import json
 import threading
 import time
 
@@ -12,7 +13,7 @@ from testing.shards import ENDED, await_migration, key_slot, migrate_command, mi
 from testing.wait import join_all, wait_until
 
 SLOT = key_slot("{t}")
-KINDS = ("list", "zset", "hash", "stream", "set", "string")
+KINDS = ("list", "zset", "hash", "stream", "set", "string", "json")
 
 
 def figure(server, name):
@@ -52,6 +53,13 @@ def await_time(server, delay_ms):
 
 FILL = """
     local kind, pad = ARGV[1], string.rep('x', 180)
+    if kind == 'json' then
+        local texts = {}
+        for i = tonumber(ARGV[2]), tonumber(ARGV[3]) do texts[#texts + 1] = '"' .. i .. pad .. '"' end
+        redis.call('JSON.SET', KEYS[1], '$', '{"count":0,"texts":[],"log":""}', 'NX')
+        redis.call('JSON.ARRAPPEND', KEYS[1], '$.texts', unpack(texts))
+        return
+    end
     for i = tonumber(ARGV[2]), tonumber(ARGV[3]) do
         local text = i .. pad
         if kind == 'list' then redis.call('RPUSH', KEYS[1], text)
@@ -82,6 +90,7 @@ def write(kind, key, number, count):
             "hash": [("HINCRBY", key, text, 1), ("HSET", key, old, text)],
             "stream": [("XADD", key, f"2-{number}", "f", text), ("XDEL", key, f"1-{old}")],
             "set": [("SADD", key, text), ("SREM", key, member)],
+            "json": [("JSON.STRAPPEND", key, "$.log", f'"{number % 10}"'), ("JSON.NUMINCRBY", key, "$.count", 1)],
             "string": [("APPEND", key, text), ("SETRANGE", key, old * 100, text)]}[kind][number % 2]
 
 
@@ -206,7 +215,7 @@ class RandomWrites:
 
     SPACES = 12
     LIFE_MS_MAX = 30
-    KEYS = {*names.KEYS, *names.COUNTED_KEYS, *names.LEX_KEYS, *names.GEO_KEYS, names.DISTANCES}
+    KEYS = {*names.KEYS, *names.COUNTED_KEYS, *names.LEX_KEYS, *names.GEO_KEYS, *names.JSON_KEYS, names.DISTANCES}
     # A script may use keys of a slot that stays.
     SWAP = "redis.pcall('RENAME', KEYS[1], '{u}other') redis.pcall('COPY', '{u}other', KEYS[2], 'REPLACE')"
 
@@ -224,6 +233,7 @@ class RandomWrites:
     def large_keys(self):
         fields, numbers = [b"f%d" % i for i in range(300)], range(0, 3000, 5)
         scored = [part for field in fields for part in (self.random.randrange(3), field)]
+        document = json.dumps({"f1": 1, "t": True, "s": "", "a": list(numbers)})
         for space in range(self.SPACES):
             commands = [("SET", key, "1" * 3000) for key in names.STRING_KEYS]
             commands += [("DEL", key) for key in self.KEYS - set(names.STRING_KEYS)]
@@ -232,6 +242,7 @@ class RandomWrites:
             commands += [("RPUSH", key, *numbers) for key in names.LIST_KEYS]
             commands += [("PFADD", key, *numbers) for key in names.HLL_KEYS + names.COUNTED_KEYS]
             commands += [("ZADD", key, *scored) for key in names.ZSET_KEYS + names.LEX_KEYS + names.GEO_KEYS]
+            commands += [("JSON.SET", key, "$", document) for key in names.JSON_KEYS]
             # This leaves a tree that would fit into a listpack.
             commands += [("ZREM", "z0", *fields[100:]), ("ZADD", "z0", "-0", "zero")]
             for key in set(names.STREAM_KEYS):

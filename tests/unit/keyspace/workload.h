@@ -7,8 +7,11 @@
 #include <string>
 
 #include "base/random.h"
+#include "keyspace/json/patch.h"
+#include "keyspace/json/value.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/types/hash_value.h"
+#include "keyspace/types/json_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/stream_value.h"
@@ -61,7 +64,8 @@ inline std::string Picture(Keyspace& keyspace) {
         picture += std::to_string(saved.size()) + " " + std::to_string(Hash64(saved, 0));
       } else {
         StringScratch scratch;
-        const std::string_view bytes = StringBytes(object, scratch);
+        const std::string_view bytes =
+            object.type() == Type::kJson ? JsonOf(object).packed() : StringBytes(object, scratch);
         picture += std::to_string(bytes.size()) + " " + std::to_string(Hash64(bytes, 0));
       }
       picture += "\n";
@@ -96,7 +100,7 @@ class Workload {
       }
       return;
     }
-    switch (random_.Below(20)) {
+    switch (random_.Below(22)) {
       case 0:
         db.Delete(key);
         break;
@@ -132,6 +136,10 @@ class Workload {
       case 14:
       case 15:
         ChangeStream(db, key);
+        break;
+      case 16:
+      case 17:
+        ChangeJson(db, key);
         break;
       default:
         ChangeHash(db, key);
@@ -275,6 +283,31 @@ class Workload {
                    .length = random_.Below(stream->size() + 1),
                    .approximate = random_.OneIn(2)});
     }
+  }
+  // The document is an array of strings, which change at its start or at its end.
+  void ChangeJson(Db& db, const std::string& key) {
+    std::string packed;
+    const Object* object = db.FindNoTouch(key);
+    if (object == nullptr) {
+      json::Builder builder(&packed);
+      builder.Close(builder.Open(json::Kind::kArray));
+      JsonSet(db, key, packed);
+    } else if (object->type() != Type::kJson) {
+      return;
+    }
+    const json::Value root = JsonOf(*db.FindNoTouch(key));
+    packed.clear();
+    json::Builder(&packed).String(
+        std::string(random_.Below(random_.OneIn(4) ? 200'000 : 60), Letter()));
+    json::Meter meter(INT64_MAX, INT64_MAX);
+    json::Patch patch({root}, meter);
+    const char* const first = root.payload().data();
+    if (first != root.end() && random_.OneIn(2))
+      patch.ReplaceInside({root}, first, json::Value(first).end(),
+                          {random_.OneIn(2) ? std::string_view(packed) : ""});
+    if (random_.OneIn(2)) patch.ReplaceInside({root}, root.end(), root.end(), {packed});
+    ASSERT_TRUE(patch.Plan().ok());
+    JsonApply(db, key, patch);
   }
   char Letter() { return static_cast<char>('a' + random_.Below(26)); }
 

@@ -46,6 +46,11 @@ TEST_F(GrowthTest, IsNeverTooLow) {
   Check({"lset", "l", "1", large});
   Check({"lmove", "l", "k", "left", "left"});
   Check({"restore", "r", "0", Bulk("dump l")});
+  std::string arrays = "[[]";
+  for (int i = 0; i < 200'000; ++i) arrays += ",[]";
+  Check({"json.set", "j", "$", arrays + "]"});
+  Check({"json.arrappend", "j", "$[*]", R"("a string for each of the arrays")"});
+  Check({"restore", "s", "0", Bulk("dump j")});
   const std::string dumped = Bulk("dump h");
   Check({"restore", "r", "0", dumped});
 }

@@ -1,0 +1,49 @@
+"""Runs the public suites of JSON texts and of JSONPath (tests/suites)."""
+import gzip
+import hashlib
+import json
+import pathlib
+import re
+import tarfile
+
+from testing import paths
+from testing.resp import RespError, ok
+
+SUITES = paths.ROOT / "tests" / "suites"
+# RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero.
+ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}
+# The verdicts and the packed bytes are results of writes, so they must be equal with every version of simdjson. If this
+# digest changes, nodes with different builds diverge.
+PINNED = "de3a002a13fcbc436f9f0e8b9ca08ce66d8c3a60"
+
+
+def test_every_text_gets_its_verdict(client):
+    with tarfile.open(SUITES / "json-parsing.tar.gz") as archive:
+        texts = {pathlib.Path(member.name).stem: archive.extractfile(member).read()
+                 for member in archive if member.name.endswith(".json")}
+    assert len(texts) == 318
+    outcomes = hashlib.sha1()
+    for name, text in sorted(texts.items()):
+        _, reply, digest, stored = client.pipeline([("DEL", "k"), ("JSON.SET", "k", "$", text),
+                                                    ("DEBUG", "DIGEST-VALUE", "k"), ("JSON.GET", "k")])
+        if name.startswith("y_") or name in ACCEPTED:
+            assert (reply, json.loads(stored)) == ("OK", json.loads(text)), name
+        else:
+            assert isinstance(reply, RespError) and stored is None, name
+        outcomes.update(f"{name} {reply} {digest}".encode())
+    assert outcomes.hexdigest() == PINNED
+
+
+def test_every_path_selects_what_rfc_9535_says(client):
+    cases = json.loads(gzip.decompress((SUITES / "jsonpath-cts.json.gz").read_bytes()))["tests"]
+    judged = 0
+    for case in cases:
+        ok(client.command("JSON.SET", "k", "$", json.dumps(case.get("document"))))
+        reply = client.command("JSON.GET", "k", case["selector"])
+        has_pattern = re.search(r"\b(match|search)\s*\(", case["selector"])
+        if has_pattern or case.get("invalid_selector"):
+            assert isinstance(reply, RespError) and reply.startswith("Error occurred at position"), case["name"]
+        else:
+            assert json.loads(ok(reply)) in case.get("results", [case.get("result")]), case["name"]
+        judged += not has_pattern
+    assert (len(cases), judged) == (703, 647)
