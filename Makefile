@@ -186,7 +186,12 @@ roundtrip: test-deps programs ## save and load random data, users and options in
 migration: test-deps programs ## migrate from Redis, Valkey and Kvrocks, and back, under writes and interrupts (needs micromamba; SEED=7)
 	@deps/peers.sh redis-6.2 redis-7.0 kvrocks
 	@$(SOAK) tests/integration/tools/migration_test.py tests/integration/tools/import_test.py \
-	  tests/integration/durability/rdb_file_test.py
+	  tests/integration/tools/json_import_test.py tests/integration/durability/rdb_file_test.py
+
+test-upgrade: test-deps programs ## build version 0.9, and upgrade its clusters node by node under load
+	@deps/older_server.sh
+	@$(SOAK) --older-server=.cache/kiwi-0.9/build/src/kiwi-server tests/integration/cluster/json_upgrade_test.py \
+	  tests/integration/operations/rolling_restart_test.py
 
 test-s3: test-deps programs ## back up to SeaweedFS, kill it and the archiver under load, and restore (needs micromamba)
 	@deps/peers.sh seaweedfs
@@ -272,8 +277,8 @@ bounds: test-deps programs ## compare the time and memory of every command and v
 
 ### Benchmarks, which update docs/performance.md and docs/performance-details.md
 
-bench: npm configure-bench ## compare with Valkey and Redis (ARGS="--peers valkey --only set") or another build (ARGS="--against BINARY")
-	@deps/peers.sh
+bench: npm configure-bench ## compare with Valkey, Redis and Kvrocks (ARGS="--peers valkey --only set") or another build (ARGS="--against BINARY")
+	@deps/peers.sh kvrocks
 	@$(NINJA) build kiwi-server workload_load
 	@$(PYTHON) tests/bench/run.py --kiwi-binary $(SERVER) $(ARGS)
 

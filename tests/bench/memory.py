@@ -5,10 +5,13 @@ A figure is what FLUSHALL takes off `used_memory`. So it includes the key, its p
 rounding, but no buffers. The cost of a database's first key is subtracted. Each shape is measured when it is filled,
 and after nine of ten elements were removed; keys with one element are deleted instead. All keys share a hash tag,
 because a few thousand keys would otherwise show mostly the fixed cost of 16,384 slots.
+
+JSON documents are compared with their text in strings, on Kiwi alone.
 """
 import argparse
 import contextlib
 import itertools
+import json
 import os
 import statistics
 import time
@@ -18,7 +21,7 @@ from testing.resp import info, ok
 from testing.server import Reference, Server
 from testing.wait import wait_until
 
-TYPES = ("string", "list", "set", "zset", "hash", "hash-ttl", "stream")
+TYPES = ("string", "list", "set", "zset", "hash", "hash-ttl", "stream", "json")
 COUNTS = (1, 10, 100, 1000, 10_000)
 SIZES = (8, 50, 200, 1000)  # Bytes of a member or value. A field's name has 8 more.
 ELEMENTS_MAX, BYTES_MAX = 20_000, 4_000_000  # For one shape, unless one key is larger.
@@ -108,25 +111,33 @@ def measure(bases, kind, count, size):
             [(bytes_of(server, fill + thin) - base) / left for server, base in bases.items()])
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kiwi-binary")
-    parser.add_argument("--only", nargs="+", choices=TYPES, default=TYPES)
-    args = parser.parse_args()
-    os.environ["MALLOC_CONF"] = "tcache:false"  # Kiwi's used_memory would count the free blocks that threads keep.
+def small_document(i):
+    return json.dumps({"id": i, "name": f"user {i}", "email": f"user{i}@example.com", "active": i % 3 > 0,
+                       "score": i % 1000 / 8, "tags": ["a", "b"][:i % 3]}, separators=(",", ":"))
+
+
+def compare_documents(server, count):
+    texts = {f"user:{i:08}": small_document(i) for i in range(count)}
+    documents, strings = (bytes_of(server, [(name, key, *path, text) for key, text in texts.items()]) / count
+                          for name, *path in (("JSON.SET", "$"), ("SET",)))
+    print(f"\n{count:,} documents with {statistics.mean(map(len, texts.values())):.0f} bytes of text take "
+          f"{documents:.1f} bytes each, and {strings:.1f} as strings: {documents / strings:.2f} (target: at most 1)")
+
+
+def compare_with_valkey(kiwi_binary, kinds):
     valkey = find_peer("valkey", {})
     print(f"Valkey {valkey.describe()['version']}\n")
     print("| type | elements | bytes each | Kiwi | Valkey | ratio | emptied: Kiwi | Valkey | ratio |")
     print("|---|" + "---:|" * 8)
     ratios = {}
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(Server({"raft.fsync": "no"}, binary=args.kiwi_binary)),
+        servers = [stack.enter_context(Server({"raft.fsync": "no"}, binary=kiwi_binary)),
                    stack.enter_context(Reference({"hz": 500}, binary=valkey.binary))]
         first_key = [("SET", KEY_TAG + "first", 0)]
         for server in servers:
             fill_and_flush(server, first_key)  # The first FLUSHALL allocates its own latency histogram.
         bases = {server: bytes_of(server, first_key) for server in servers}
-        for shape in itertools.product(args.only, COUNTS, SIZES):
+        for shape in itertools.product(kinds, COUNTS, SIZES):
             if shape[0] == "string" and shape[1] > 1:
                 continue
             row = list(shape)
@@ -137,6 +148,20 @@ def main():
     worst = max(ratios, key=ratios.get)
     print(f"\nmean: {statistics.mean(ratios.values()):.2f}, worst: {ratios[worst]:.2f} {worst}, "
           f"above 1.3: {sum(ratio > 1.3 for ratio in ratios.values())} of {len(ratios)}")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kiwi-binary")
+    parser.add_argument("--only", nargs="+", choices=TYPES, default=TYPES)
+    parser.add_argument("--documents", type=int, default=1_000_000)
+    args = parser.parse_args()
+    os.environ["MALLOC_CONF"] = "tcache:false"  # Kiwi's used_memory would count the free blocks that threads keep.
+    if kinds := [kind for kind in args.only if kind != "json"]:
+        compare_with_valkey(args.kiwi_binary, kinds)
+    if "json" in args.only:
+        with Server({"raft.fsync": "no"}, binary=args.kiwi_binary) as server:
+            compare_documents(server, args.documents)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@ import re
 from statistics import median
 
 import plot
-from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, WORKLOADS
+from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, SHARE_OF_STRINGS,
+                       WORKLOADS)
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
                 "private_bytes": "private memory"}
@@ -35,6 +36,8 @@ METHOD = f"""\
 - The queue uses the BullMQ library, with {CONNECTIONS} jobs in flight. Its figures count whole jobs.
   One Node.js process adds and runs them, and may be the limit.
 - The leaderboard gets ZINCRBY, ZREVRANK and top-ten queries in the ratio 5 : 4 : 1.
+- The peer for JSON is Kvrocks with `rocksdb.write_options.sync yes`, because the packages of the other peers lack JSON.
+  A document consists of small objects, and each phase sends 64 different ones. JSON.GET reads the last member.
 - The three nodes hold 500 MB and share the cores and the disk. After a third of the time, a follower is killed and
   removed, and an empty node joins. Usual memory is the median resident size before that. The peak is that of any node.
 """
@@ -111,6 +114,9 @@ def row_cells(run, workload, phase):
     targets = peer_targets(phase, kiwi, peers[0]) if peers else []
     if workload.kind == "replacement":
         targets = replacement_targets(kiwi)
+    if phase.share_of:
+        share = median(ratios(kiwi, run["rows"][phase.share_of]["Kiwi"]))
+        targets.append((f"{SHARE_OF_STRINGS} × strings ({share:.2f})", share >= SHARE_OF_STRINGS))
 
     def with_cache_figures(rounds):
         hits = f", {summary(rounds, 'hit_percent'):.1f} % hits" if "hit_percent" in phase.no_worse else ""

@@ -39,6 +39,12 @@ def test_tails_and_peaks_have_their_targets(tmp_path):
     assert "1,200 (1,230) MiB" in page and "| 4.2<br>4.2 |" in page
 
 
+def test_small_documents_are_compared_with_strings(tmp_path):
+    rates = {"SET JSON text": 100, "JSON.SET a document": 80, "GET JSON text": 200, "JSON.GET a document": 120}
+    page = generate(tmp_path, {f"{title}, 100 B": {"Kiwi": [turn(rate, 5)]} for title, rate in rates.items()})
+    assert "0.7 × strings (0.80): yes" in page and "0.7 × strings (0.60): **no**" in page
+
+
 def test_titles_are_unique():
     titles = [phase.title for _, phase in report.titled_phases()]
     assert len(set(titles)) == len(titles)

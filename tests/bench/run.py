@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 45 minutes with one peer, and 15 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 50 minutes with one peer, and 15 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -34,6 +34,7 @@ from testing.wait import wait_until
 from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PERSISTENCE, WORKLOADS
 
 PEERS = ("valkey", "redis")
+JSON_PEER = "kvrocks"
 BUILD = paths.build_dir / "bench"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 PHASE_LIMIT_SECONDS = 900  # A phase fails if it lasts this much longer than planned.
@@ -58,13 +59,22 @@ class Side:
 
 def find_peer(name, given):
     """Returns the best available build of a peer, or None."""
-    candidates = ((paths.ROOT / ".cache/peers" / name / "bin" / f"{name}-server", "from conda-forge"),
-                  (f"{name}-server", "installed on the machine"),
-                  (paths.ROOT / ".cache" / name / "src" / f"{name}-server", "the tests' reference server"))
+    program = name if name == JSON_PEER else f"{name}-server"
+    candidates = ((paths.ROOT / ".cache/peers" / name / "bin" / program, "from conda-forge"),
+                  (program, "installed on the machine"),
+                  (paths.ROOT / ".cache" / name / "src" / program, "the tests' reference server"))
     if name in given:
         return Side(name.capitalize(), given[name], "chosen with `--peer`")
     return next((Side(name.capitalize(), binary, origin)
                  for path, origin in candidates if (binary := shutil.which(path))), None)
+
+
+class Kvrocks(Server):
+    """Syncs each write. It ignores `args`, because it has other options than Redis."""
+
+    def command_line(self):
+        return [self.binary, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder,
+                "--rocksdb.write_options.sync", "yes"]
 
 
 def discard(server):
@@ -208,7 +218,8 @@ class Bench:
             for node in cluster.servers:
                 stack.callback(discard, node)
             return [cluster.start().wait_serving(), *cluster.followers()]
-        servers = [Server(options, binary=side.binary, folder=self.folder / f"node{i}", tls=workload.tls)
+        kind = Kvrocks if workload.documents and not side.is_kiwi else Server
+        servers = [kind(options, binary=side.binary, folder=self.folder / f"node{i}", tls=workload.tls)
                    for i in range(workload.nodes)]
         for server in servers:
             stack.callback(discard, server)
@@ -319,18 +330,23 @@ def compare_peers(bench, workloads):
     """Returns True unless a workload has failed. A missed target is no failure."""
     args = bench.args
     given = dict(peer.split("=", 1) for peer in args.peer)
-    found = {name: find_peer(name, given) for name in (args.peers.split(",") if args.peers else (*PEERS, *given))}
+    names = args.peers.split(",") if args.peers else (*PEERS, *given)
+    found = {name: find_peer(name, given) for name in names if name != JSON_PEER}
     sides = [Side("Kiwi", args.kiwi_binary), *filter(None, found.values())]
     if len(sides) == 1:
         sys.exit(f"found no server for {', '.join(found)}; run deps/peers.sh, or use --peer")
+    if any(workload.documents for workload in workloads):
+        found[JSON_PEER] = find_peer(JSON_PEER, given)
+    json_peers = list(filter(None, [found.get(JSON_PEER)]))
     run = {"date": time.strftime("%Y-%m-%d"), "machine": report.machine(), "load": os.getloadavg()[0],
-           "sides": [side.describe() for side in sides], "absent": [name for name in found if not found[name]],
+           "sides": [side.describe() for side in sides + json_peers],
+           "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
            "rows": {}, "failures": {}}
     BUILD.mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         try:
-            run["rows"] |= bench.measure(workload, sides)
+            run["rows"] |= bench.measure(workload, sides[:1] + json_peers if workload.documents else sides)
         except (AssertionError, OSError, RuntimeError, ServerFailure, subprocess.SubprocessError) as error:
             print(f"{workload.name} failed: {error}", file=sys.stderr, flush=True)
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]

@@ -11,10 +11,12 @@
 //   keys               The number of keys. A small number makes a hot set.
 //   distribution       sequential, uniform or zipf.
 //   value_bytes        The size of {value}. Each value consists of new random bytes.
+//                      It is also the size of {document}, a JSON object with the number "n", the
+//                      empty array "a", the small objects "items" and the string "last".
 //   ttl                The largest {ttl}. The smallest is 1.
 //   command            A weight and a template, such as "9 GET {key}". It may be repeated. The
-//                      fields are {key}, {value}, {score}, {ttl} and {missed}. {missed} is a
-//                      key that a GET did not find, or else a drawn key: that is cache-aside.
+//                      fields are {key}, {value}, {document}, {score}, {ttl} and {missed}. The last
+//                      is a key that a GET did not find, or else a drawn key: that is cache-aside.
 //   wait_replicas      If this is not 0, each pipeline ends with WAIT for so many replicas.
 //
 // The client prints one JSON object for each second, and a last one for the whole run. A wait lasts
@@ -39,11 +41,12 @@ using std::string_literals::operator""s;
 
 constexpr auto kLongestWait = std::chrono::seconds(120);
 constexpr size_t kMissesKept = 1000;
+constexpr size_t kDocuments = 64;  // A new one for each request would make the client the limit.
 constexpr uint32_t kNotARead = UINT32_MAX;
 constexpr uint32_t kNotARequest = UINT32_MAX - 1;  // A WAIT is not counted.
 
 enum class Distribution : uint8_t { kSequential, kUniform, kZipf };
-enum class Field : uint8_t { kLiteral, kKey, kMissed, kValue, kScore, kTtl };
+enum class Field : uint8_t { kLiteral, kKey, kMissed, kValue, kDocument, kScore, kTtl };
 
 // A command template, as literal RESP and the fields between it.
 struct Template {
@@ -75,6 +78,7 @@ Field ParseField(const std::string& word) {
   if (word == "{key}") return Field::kKey;
   if (word == "{missed}") return Field::kMissed;
   if (word == "{value}") return Field::kValue;
+  if (word == "{document}") return Field::kDocument;
   if (word == "{score}") return Field::kScore;
   if (word == "{ttl}") return Field::kTtl;
   if (word.front() == '{') Fail("unknown field " + word);
@@ -182,6 +186,10 @@ class Generator {
         case Field::kValue:
           AppendValue(out);
           break;
+        case Field::kDocument:
+          if (documents_.size() < kDocuments) documents_.push_back(NewDocument());
+          AppendBulk(documents_[Random() % documents_.size()], out);
+          break;
         case Field::kScore:
           AppendBulk(std::to_string(1 + Random() % 1000000), out);
           break;
@@ -239,7 +247,21 @@ class Generator {
     AppendBulk({reinterpret_cast<const char*>(value_.data()), options_.value_bytes}, out);
   }
 
+  std::string NewDocument() {
+    std::string text = R"({"n":0,"a":[],"items":[)";
+    const auto digits = [this](uint64_t limit) { return std::to_string(Random() % limit); };
+    while (text.size() + 75 < options_.value_bytes) {
+      if (text.back() == '}') text += ',';
+      text += R"({"id":)" + digits(100000) + R"(,"name":"item )" + digits(100000000) +
+              R"(","price":)" + digits(100) + R"(.95,"new":true})";
+    }
+    text += R"(],"last":")";
+    while (text.size() + 2 < options_.value_bytes) text += static_cast<char>('a' + Random() % 26);
+    return text + R"("})";
+  }
+
   const Options& options_;
+  std::vector<std::string> documents_;
   std::vector<double> zipf_sums_;
   std::deque<uint32_t> missed_;
   std::vector<uint64_t> value_ = std::vector<uint64_t>(options_.value_bytes / 8 + 1);

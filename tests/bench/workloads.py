@@ -18,6 +18,8 @@ PERSISTENCE = {
 # These limits apply while a member is replaced.
 LONGEST_WAIT_MS = 1000
 PEAK_MEMORY_RATIO = 1.3
+# Small documents must reach this share of the throughput of their text in strings.
+SHARE_OF_STRINGS = 0.7
 
 
 @dataclass(frozen=True)
@@ -30,6 +32,7 @@ class Phase:
     node joins after a third of the time.
     With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
+    `share_of` names another phase, of whose throughput Kiwi must reach SHARE_OF_STRINGS.
     """
     title: str
     commands: tuple
@@ -47,6 +50,7 @@ class Phase:
     joins: bool = False
     load: float = 0
     rate: int = 0
+    share_of: str = ""
 
 
 @dataclass(frozen=True)
@@ -54,6 +58,7 @@ class Workload:
     """Phases that run in order on new servers. `kind` is "plain", "bullmq" or "replacement".
 
     With `slow_ms`, each sync and each message between two nodes takes that long. Only Kiwi can inject such faults.
+    With `documents`, Kvrocks replaces the peers, whose packages lack JSON.
     """
     name: str
     rounds: int
@@ -64,6 +69,7 @@ class Workload:
     tls: bool = False
     nodes: int = 1
     slow_ms: int = 0
+    documents: bool = False
 
     @property
     def kiwi_only(self):
@@ -110,6 +116,24 @@ def replicated(suffix, pipeline, **target):
 def tail(name, title, rounds, **where):
     phase = Phase(title, SET, 500_000, seconds=15, load=0.5, no_worse=("p99_ms", "p999_ms"))
     return Workload(name, rounds, (fill("", 500_000, 64), phase), **where)
+
+
+def documents(size, value_bytes, keys, beside_strings=False):
+    """Returns the workload of documents of one size, which may begin with the same texts in strings."""
+    def phase(title, command, share_of=""):
+        return Phase(f"{title}, {size}", (f"1 {command}",), keys, value_bytes, seconds=4,
+                     share_of=f"{share_of}, {size}" if share_of and beside_strings else "")
+    strings = (fill("", keys, value_bytes), phase("SET JSON text", "SET {key} {document}"),
+               phase("GET JSON text", "GET {key}"), Phase("", ("1 FLUSHALL",), 1, requests=1))
+    return Workload(f"json-{size.replace(' ', '').lower()}", 2, (
+        *(strings if beside_strings else ()),
+        fill("", keys, value_bytes, ("1 JSON.SET {key} $ {document}",)),
+        phase("JSON.SET a document", "JSON.SET {key} $ {document}", "SET JSON text"),
+        phase("JSON.GET a document", "JSON.GET {key} $", "GET JSON text"),
+        phase("JSON.SET a member", "JSON.SET {key} $.n {score}"),
+        phase("JSON.GET a member", "JSON.GET {key} $.last"),
+        phase("JSON.NUMINCRBY", "JSON.NUMINCRBY {key} $.n 1"),
+        phase("JSON.ARRAPPEND", "JSON.ARRAPPEND {key} $.a {score}")), documents=True)
 
 
 NO_STALL = {"ratio": 1.2, "no_worse": ("max_ms",)}
@@ -167,6 +191,9 @@ WORKLOADS = (
     Workload("leaderboard", 2, (
         fill("", 500_000, commands=("1 ZADD board {score} {key}",)),
         Phase("Leaderboard of 500,000 players", LEADERBOARD, 500_000, seconds=8))),
+    documents("100 B", 100, 200_000, beside_strings=True),
+    documents("30 KB", 30 * KB, 2000),
+    documents("500 KB", 500 * KB, 200),
     Workload("replacement", 1, (
         fill("", 500_000),
         Phase("Three nodes, SET 1 KB, one member replaced", SET, 500_000, KB, seconds=600)), kind="replacement"),
