@@ -20,6 +20,12 @@ Kiwi adds these commands to [those of Valkey](../compatibility.md). The `FAULT` 
 [Inject faults](../guides/inject-faults.md) lists the faults. The [failover guide](../guides/failover.md)
 explains ONCE."""
 
+JSON_INTRO = """# JSON commands
+
+[Store JSON documents](../guides/json.md) explains paths, limits and the differences from Redis. A `value` is JSON text,
+so a string needs its double quotes. Without a `path`, a command uses the legacy path `.`, which is the whole document.
+All commands have the ACL category `@json`."""
+
 OPTIONS_INTRO = """# Options
 
 Use these names on the command line (`--raft.fsync no`) and with CONFIG, and in a `redis.conf`. In an INI file, write
@@ -63,6 +69,16 @@ def commands_page(node, reference):
     return "\n\n".join(parts) + "\n"
 
 
+def json_page(node):
+    lines = [NOTICE, "", JSON_INTRO, "", "| command | effect |", "|---|---|"]
+    for name in map(bytes.decode, sorted(node.command("COMMAND", "LIST", "FILTERBY", "MODULE", "ReJSON"))):
+        docs = as_dict(node.command("COMMAND", "DOCS", name)[1])
+        if "arguments" in docs:
+            usage = " ".join([name.upper().replace("|", " "), *map(syntax, docs["arguments"])]).replace("|", "\\|")
+            lines.append(f"| `{usage}` | {table_cell(docs['summary'])} |")
+    return "\n".join(lines) + "\n"
+
+
 def table_cell(text):
     return re.sub(r"[|<*]", r"\\\g<0>", text)
 
@@ -92,7 +108,8 @@ def options_page(node):
 
 def pages(node, reference):
     """Returns {path: text} for all pages, given a running kiwi-server and a running reference server."""
-    return {FOLDER / "commands.md": commands_page(node, reference), FOLDER / "options.md": options_page(node)}
+    return {FOLDER / "commands.md": commands_page(node, reference), FOLDER / "json.md": json_page(node),
+            FOLDER / "options.md": options_page(node)}
 
 
 def main():
