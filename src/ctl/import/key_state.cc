@@ -11,6 +11,7 @@
 #include "base/numbers.h"
 #include "commands/keys/dump.h"
 #include "commands/types/hll.h"
+#include "ctl/import/documents.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
@@ -38,6 +39,7 @@ constexpr KnownType kKnownTypes[] = {
     {"zset", "ZCARD", "ZRANGE", {"0", "-1", "WITHSCORES"}},
     {"hash", "HLEN", "HGETALL"},
     {"stream", "XLEN", "XRANGE", {"-", "+"}},
+    {"ReJSON-RL", "JSON.TYPE", "JSON.GET"},  // No length applies to every document.
 };
 
 const KnownType* FindKnownType(std::string_view name) {
@@ -160,6 +162,7 @@ std::optional<Contents> ContentsOf(const KeyState& key, const Omissions& omit) {
   if (value.type == keyspace::Type::kStream) {
     AddStream(value.stream, omit.deleted_pending, &contents.parts);
   }
+  if (value.type == keyspace::Type::kJson) contents.parts = {CanonicalDocument(value.document)};
   return contents;
 }
 
@@ -302,6 +305,7 @@ class PlainReader {
   Result<std::string> Encode(const std::string& type, const std::string& key,
                              const client::Value& value) {
     if (type == "stream") return ReadStream(key, value.items);
+    if (type == "ReJSON-RL") return rdb::EncodeDocument(value.text);
     if (!value.list) return rdb::EncodeString(value.text);
     if (value.items.empty()) return std::string();
     if (type == "hash") return ReadHash(key, value.items);
@@ -475,6 +479,7 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
     const int64_t base_ms =
         options.durations ? std::min(now_ms, INT64_MAX - std::max<int64_t>(time, 0)) : 0;
     states[i].expires_at_ms = time < 0 ? 0 : base_ms + time;
+    if (options.dump) ConvertDocumentPayload(&replies[at + 1].text);
     if (!options.dump || (options.plain_reads && IsUnusableDump(replies[at + 1]))) {
       without_dump.push_back({&keys[i], &states[i]});
     } else if (replies[at + 1].error) {

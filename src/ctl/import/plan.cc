@@ -81,7 +81,8 @@ void ImportPlan::PlanModules(const std::string& info) const {
   for (std::string line; std::getline(lines, line);) {
     if (!line.starts_with(kPrefix)) continue;
     std::string name = NamedValue(line.substr(kPrefix.size()), ',', "name");
-    if (name != "lua") lacking.push_back(std::move(name));  // Valkey 9.1 has its scripts there.
+    // Valkey 9.1 has its scripts in "lua", and its documents in "json".
+    if (name != "lua" && name != "json" && name != "ReJSON") lacking.push_back(std::move(name));
   }
   report_->Plan("modules that Kiwi lacks", ListOrNone(lacking));
 }

@@ -13,6 +13,7 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"
+#include "ctl/import/documents.h"
 #include "ctl/import/pipeline.h"
 
 namespace kiwi::ctl {
@@ -219,6 +220,8 @@ bool TranslateCommand(Command* command) {
     MakeScoresDecimal(command);
   } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
     ClampRemoveCount(command);
+  } else if (args.size() > 3 && AsciiLower(args[0]).starts_with("restore")) {
+    ConvertDocumentPayload(&args[3]);
   }
   return !EqualsLower(args[0], "ping");
 }

@@ -13,6 +13,7 @@
 #include "base/random.h"
 #include "base/split_args.h"
 #include "base/text.h"
+#include "ctl/import/documents.h"
 #include "ctl/import/key_state.h"
 #include "ctl/import/source.h"
 #include "ctl/output.h"
@@ -303,6 +304,7 @@ Status ImportTarget::Replace(rdb::FileEntry entry) {
 }
 
 Status ImportTarget::Store(rdb::FileEntry entry, bool counts) {
+  if (auto converted = ConvertDocument(entry.value)) entry.value = std::move(*converted);
   if (entry.value.size() > kWholeValueBytesMax) return StoreInPieces(std::move(entry), counts);
   Pipeline::Request request = RestoreRequest(entry, rdb::SealPayload(std::move(entry.value)));
   request.is_key = counts;

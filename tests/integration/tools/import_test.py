@@ -707,9 +707,9 @@ def test_an_aof_is_checked_first_and_its_torn_end_is_listed(node, client, tmp_pa
     expired = b"\xfc" + (1000).to_bytes(8, "little")
     whole = rdb_file(expired + b"\0\1a\1v" + expired + b"\0\1b\1v") + encode("PERSIST", "a") + encode("INCR", "n")
     client.command("SET", "own", 1)
-    path.write_bytes(whole + encode("JSON.SET", "j", "$", 1))
+    path.write_bytes(whole + encode("BF.ADD", "filter", 1))
     done = ctl("import", "--flush", path, node=node)
-    assert done.returncode == 1 and missing(done.stderr) == ["the command json.set"], done
+    assert done.returncode == 1 and missing(done.stderr) == ["the command bf.add"], done
     assert client.command("KEYS", "*") == [b"own"]
     for end in (encode("INCR", "n")[:-3], encode("MULTI") + encode("INCR", "n")):
         path.write_bytes(whole + end)
