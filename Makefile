@@ -268,6 +268,9 @@ fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_
 scripts: build ## compare random Lua programs with Valkey (SEED=7)
 	@$(SOAK) tests/integration/commands/lua_test.py
 
+json-suites: test-deps programs ## run JSONTestSuite and the JSONPath compliance suite (SUITES=folder; see the test's header)
+	@$(SOAK) --fail-on-skip $(addprefix --suites=,$(SUITES)) tests/integration/commands/json_suites_test.py
+
 redis-8: test-deps programs ## compare streams, hash fields and newer commands with Redis 8.8 (needs micromamba; SEED=7)
 	@deps/peers.sh
 	@$(SOAK) tests/integration/commands/redis_8_test.py tests/integration/commands/redis_model_test.py

@@ -1,15 +1,20 @@
-"""Runs the public suites of JSON texts and of JSONPath (tests/suites)."""
-import gzip
+"""`make json-suites SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
+
+The folder holds json-parsing.tar.gz, the test files of https://github.com/nst/JSONTestSuite, and jsonpath-cts.json, the
+file cts.json of https://github.com/jsonpath-standard/jsonpath-compliance-test-suite.
+"""
 import hashlib
 import json
 import pathlib
 import re
 import tarfile
 
-from testing import paths
+import pytest
+
 from testing.resp import RespError, ok
 
-SUITES = paths.ROOT / "tests" / "suites"
+pytestmark = pytest.mark.soak
+
 # RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero.
 ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}
 # The verdicts and the packed bytes are results of writes, so they must be equal with every version of simdjson. If this
@@ -17,8 +22,13 @@ ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}
 PINNED = "de3a002a13fcbc436f9f0e8b9ca08ce66d8c3a60"
 
 
-def test_every_text_gets_its_verdict(client):
-    with tarfile.open(SUITES / "json-parsing.tar.gz") as archive:
+@pytest.fixture
+def suites(pytestconfig):
+    return pytestconfig.option.suites or pytest.skip("needs the folder of the suites (--suites)")
+
+
+def test_every_text_gets_its_verdict(client, suites):
+    with tarfile.open(suites / "json-parsing.tar.gz") as archive:
         texts = {pathlib.Path(member.name).stem: archive.extractfile(member).read()
                  for member in archive if member.name.endswith(".json")}
     assert len(texts) == 318
@@ -34,8 +44,8 @@ def test_every_text_gets_its_verdict(client):
     assert outcomes.hexdigest() == PINNED
 
 
-def test_every_path_selects_what_rfc_9535_says(client):
-    cases = json.loads(gzip.decompress((SUITES / "jsonpath-cts.json.gz").read_bytes()))["tests"]
+def test_every_path_selects_what_rfc_9535_says(client, suites):
+    cases = json.loads((suites / "jsonpath-cts.json").read_bytes())["tests"]
     judged = 0
     for case in cases:
         ok(client.command("JSON.SET", "k", "$", json.dumps(case.get("document"))))
