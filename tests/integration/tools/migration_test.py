@@ -11,6 +11,7 @@ import time
 import pytest
 
 from testing import certificates, paths, redis_diff
+from testing.command_generator import COUNTED_KEYS
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
 from testing.migration import SIGNALS, expect_all_writes, interrupt_cutovers, start_counters
 from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, first_difference, follow, random_commands,
@@ -39,6 +40,8 @@ class PortableGenerator(ReplicatedGenerator):
         # Redis 6 rounds the shortest timeout down to 0, and blocks for ever.
         command = [b"0.002" if word == b"0.001" else word for word in super().command() or ()]
         words = [word.lower() for word in command]
+        if words[:1] == [b"pfmerge"]:  # Redis 6 merges some corrupt values, and no command corrupts these keys.
+            return [b"PFMERGE", b"merged", *COUNTED_KEYS]
         unportable = (
             b"zrangestore" in words or  # It can crash Redis 6.2.6, as can a huge offset of SETRANGE.
             words[:1] == [b"setrange"] and len(b"".join(words[2:3])) > 18 or
