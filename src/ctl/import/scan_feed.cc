@@ -173,7 +173,8 @@ class ScanFeed final : public Feed {
   // Brings Kiwi's copies of these distinct keys up to date. If `announced` is true, a message has
   // named them, so large values are copied without a comparison.
   Status Update(uint64_t db, const Keys& keys, bool announced);
-  // Puts off those of the large keys that have changed again. Copying all of them took `took_ns`.
+  // Puts off those of the large keys that have changed again, or all of them if no messages could
+  // tell. Copying them took `took_ns`.
   void PutOffBusyKeys(uint64_t db, const Keys& large, int64_t took_ns);
   Status UpdateLibraries();
 
@@ -435,13 +436,14 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys, bool announced) {
     if (!announced || !IsLarge(theirs[i])) compared.push_back(keys[i]);
   }
   KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, ReadKeyStates(&target_->pipeline(), db, compared));
+  auto next_in_kiwi = in_kiwi.begin();
   Keys large;
   for (size_t i = 0; i < keys.size(); ++i) {
     if (announced && IsLarge(theirs[i])) {
       large.push_back(keys[i]);
       ++changes_;
     } else {
-      const KeyState& ours = in_kiwi[i - large.size()];
+      const KeyState& ours = *next_in_kiwi++;
       const bool same = Difference(theirs[i], ours, /*now_ms=*/0).empty();
       // Difference ignores small changes of expiry times, and a stream's counters and idle times.
       if (same && (reads_.durations || theirs[i].expires_at_ms == ours.expires_at_ms) &&
@@ -452,6 +454,7 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys, bool announced) {
       if (!same && theirs[i].unreadable.empty() &&
           !Difference(theirs[i], ours, clock_->WallMs()).empty()) {
         ++changes_;
+        if (IsLarge(theirs[i])) large.push_back(keys[i]);
       }
     }
     target_->changed().Add(db, keys[i]);
@@ -465,7 +468,8 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys, bool announced) {
 void ScanFeed::PutOffBusyKeys(uint64_t db, const Keys& large, int64_t took_ns) {
   dirty_.Read();
   for (const std::string& key : large) {
-    if (!dirty_.keys().contains(key) || !busy_.insert(key).second) continue;
+    const bool at_rest = dirty_.heard() && !dirty_.keys().contains(key);
+    if (at_rest || !busy_.insert(key).second) continue;
     report_->Warn(fmt::format(
         "{} changes faster than it is copied, so it is copied in the pause, which adds about "
         "{:.1f} s",

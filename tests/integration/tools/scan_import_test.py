@@ -86,15 +86,16 @@ def test_writes_that_name_no_key_are_found(write, check, reply, node, source, tm
     assert node.command(*check) == reply
 
 
-def test_a_busy_large_key_is_named_and_copied_in_the_pause(node, source, chance, tmp_path):
+@pytest.mark.parametrize("forbidden", [(), ("client|tracking",)])
+def test_a_busy_large_key_is_named_and_copied_in_the_pause(forbidden, node, source, chance, tmp_path):
     ok(source.command("SET", "busy", chance.randbytes(2 << 20)))
     with source.client() as writer, RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch",
-                                                  managed_url([source])) as running:
+                                                  managed_url([source], *forbidden)) as running:
         wait_until("the key is named", lambda: writer.command("APPEND", "busy", "x") and
                    "the key busy in database 0 changes faster" in running.said(), pause=0.001)
         length = writer.command("APPEND", "busy", "last")
         running.await_line("starts the cutover")
-        assert node.command("STRLEN", "busy") < length
+        assert forbidden or node.command("STRLEN", "busy") < length  # A rescan copies every key.
         running.start_cutover()
         assert running.wait() == 0
     assert node.command("GET", "busy") == source.command("GET", "busy")
