@@ -200,7 +200,11 @@ bool Session::ParseBatch() {
 bool Session::ParseInput() {
   const std::string_view input = connection_->input().data();
   if (input.empty()) return false;
-  const int64_t bulk_max = path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
+  // The importer is exempt, like a master in Redis: a document or one element cannot be split.
+  const bool imports = state_.import_id() != 0 && state_.import_id() == path_.keyspace.import_id();
+  const int64_t bulk_max = imports
+                               ? keyspace::kStringBytesMax
+                               : path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
   // The result can be ignored: if the ACL user was deleted, the batch runner refuses the requests.
   (void)state_.login.Refresh();
   const bool authenticated = state_.authenticated();

@@ -21,6 +21,10 @@ constexpr std::string_view kUncopiedSettings[] = {"maxmemory",
                                                   "databases",
                                                   "timeout",
                                                   "maxclients",
+                                                  "maxmemory-clients",
+                                                  "client-query-buffer-limit",
+                                                  "client-output-buffer-limit",
+                                                  "acl-pubsub-default",
                                                   "busy-reply-threshold",
                                                   "min-replicas-to-write"};
 

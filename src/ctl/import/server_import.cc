@@ -423,6 +423,10 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
   if (SourceIsKiwi()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
     is_target = target_->HasFingerprint(fingerprint);
+    KIWI_ASSIGN_OR_RETURN(const Value latest, source->Ask(0, {"IMPORT", "STATUS"}));
+    if (!is_target && latest["state"].text == "running") {
+      report_->Miss("a part of the data", "the source is itself in import mode");
+    }
   } else if (source->IsReplica(info)) {
     KIWI_ASSIGN_OR_RETURN(is_target, target_->HasStream(InfoField(info, "master_replid")));
   }

@@ -150,6 +150,34 @@ def test_large_keys_of_all_types_travel_in_pieces(psync, start_node, source, cha
     assert not differences(redis_diff.Client(node.port, 2), redis_diff.Client(source.port, 2))
 
 
+def test_only_the_importer_may_exceed_the_bulk_limit(start_node, chance):
+    source, node = start_node(), start_node({"proto-max-bulk-len": "1mb"})
+    element = chance.randbytes(2 << 20)
+    document = json.dumps([chance.randbytes(500).hex() for _ in range(2000)], separators=(",", ":"))
+    assert source.client().pipeline([("RPUSH", "list", element), ("JSON.SET", "json", "$", document)]) == [1, "OK"]
+    succeeded(ctl("import", "--skip-settings", source_url(source), node=node))
+    assert node.client().pipeline([("LINDEX", "list", 0), ("JSON.GET", "json")]) == [element, document.encode()]
+
+    stranger = node.client()
+    ok(stranger.command("IMPORT", "ATTACH", 7))
+    stranger.send(b"*2\r\n$4\r\nECHO\r\n$2000000\r\n")
+    assert "invalid bulk length" in error_of(stranger.read())
+
+
+def test_a_source_with_an_unfinished_import_is_refused(node, start_node):
+    source = start_node()
+    ok(begin_import(source).command("SET", "k", 1))
+    assert "itself in import mode" in refusal(ctl("import", source_url(source), node=node))
+    assert node.command("SET", "own", 1) == "OK"
+
+
+def test_a_client_that_blocked_earlier_takes_nothing_from_the_import(node, client):
+    client.send(b"BLPOP queue 0\r\n")
+    wait_until("it blocks", lambda: info(node, "clients")["blocked_clients"] == "1")
+    assert begin_import(node).command("RPUSH", "queue", "job") == 1
+    assert "import mode" in error_of(client.read()) and node.command("LLEN", "queue") == 1
+
+
 def test_a_key_whose_piece_is_refused_is_left_out_whole(start_node, source, chance):
     node = start_node({"maxmemory": "2mb"})
     source.command("RPUSH", "list", *(chance.randbytes(1000) for _ in range(4000)))
@@ -168,6 +196,14 @@ def test_settings_are_named_and_copied(flags, copied, node, source):
         assert f'{name} is "{value}" on the source' in done.stdout + done.stderr
         assert (node.command("CONFIG", "GET", name)[1] == value.encode()) == copied
     assert node.command("CONFIG", "GET", "maxmemory")[1] == b"0"
+
+
+def test_the_limits_of_clients_are_named_if_they_differ(node, source):
+    assert "settings that differ: none" in succeeded(ctl("import", "--dry-run", source_url(source), node=node))
+    wanted = {"client-output-buffer-limit": "pubsub 0 0 0", "client-query-buffer-limit": "2gb", "timeout": 60}
+    ok(source.command("CONFIG", "SET", *(word for pair in wanted.items() for word in pair)))
+    said = succeeded(ctl("import", "--dry-run", source_url(source), node=node))
+    assert all(f"setting: {name} is" in said for name in wanted)
 
 
 def test_a_source_without_a_limit_leaves_a_cache_its_policy(start_node, source):
