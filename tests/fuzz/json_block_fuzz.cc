@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "ctl/import/documents.h"
+#include "keyspace/json/cbor.h"
 #include "keyspace/json/parser.h"
 #include "keyspace/json/printer.h"
 #include "keyspace/json/value.h"
@@ -27,7 +28,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   if (kiwi::json::IsValid(bytes)) {
     KIWI_CHECK(Packed(ToText(kiwi::json::Value(bytes.data()))) == bytes, "a second packed form");
   }
-  if (const std::optional<std::string> text = kiwi::ctl::TextOfCbor(bytes)) {
+  if (const std::optional<std::string> text = kiwi::json::TextOfCbor(bytes)) {
     KIWI_CHECK(kiwi::json::IsValid(kiwi::ctl::CanonicalDocument(Packed(*text))),
                "sorting has damaged the document");
   }
