@@ -116,7 +116,9 @@ constexpr CommandSpec kImportSubcommands[] = {
 };
 
 constexpr CommandSpec kImportCommands[] = {
-    Container("import", kImportSubcommands, "7.0.0", "Controls import mode, for kiwi-ctl import."),
+    Spec("import", nullptr, -2, 0, kNoKeys,
+         {"", "7.0.0", "Depends on subcommand.", "Controls import mode, for kiwi-ctl import."},
+         {.subcommands = kImportSubcommands, .feature_level = keyspace::kImportModeLevel}),
 };
 
 }  // namespace

@@ -159,9 +159,12 @@ const Command* ScriptHost::Find(Args* args) {
   } else {
     command = CommandTable::Get().Find(*args);
   }
-  // Nodes of an earlier version run the same script, and do not know a newer command.
-  const uint64_t level = ctx_.db.access().feature_level;
-  return command != nullptr && command->spec->feature_level <= level ? command : nullptr;
+  // Nodes of an earlier version run the same script, and know neither a newer command nor anything
+  // in a newer container.
+  for (const Command* named = command; named != nullptr; named = named->parent) {
+    if (named->spec->feature_level > ctx_.db.access().feature_level) return nullptr;
+  }
+  return command;
 }
 
 bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {

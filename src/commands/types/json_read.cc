@@ -443,7 +443,9 @@ constexpr CommandSpec kJsonReadCommands[] = {
                  "Returns the names in the objects at a path."),
     JsonReadSpec("json.resp", JsonResp, -2, "key [path]",
                  "Returns the values at a path as nested replies."),
-    Container("json.debug", kJsonDebugSubcommands, "8.0.0", "Inspects JSON documents."),
+    Spec("json.debug", nullptr, -2, 0, kNoKeys,
+         {"", "8.0.0", "Depends on subcommand.", "Inspects JSON documents."},
+         {.subcommands = kJsonDebugSubcommands, .feature_level = keyspace::kJsonLevel}),
 };
 
 }  // namespace

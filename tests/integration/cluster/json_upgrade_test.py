@@ -27,6 +27,8 @@ def assert_json_is_refused(server, payload):
     for call in (("JSON.SET", "doc", "$", "{}"), ("JSON.GET", "doc"), ("RESTORE", "doc", 0, payload),
                  ("SCAN", 0, "TYPE", "ReJSON-RL")):
         error_of(server.command("EVAL", RECORD, 0, *call))
+    for call in (("JSON.DEBUG",), ("JSON.DEBUG", "HELP"), ("IMPORT",), ("IMPORT", "ATTACH", 1)):
+        assert "Unknown command" in error_of(server.command("EVAL", RECORD, 0, *call))
 
 
 def test_json_waits_for_the_last_node_of_version_0_9(start_cluster, node, pytestconfig, seed):
