@@ -48,8 +48,8 @@ inline size_t JsonArgBytes(Args args) {
 
 // --- budgets ---
 //
-// A call may pass over its arguments and documents about four times, whatever its budget. All that
-// it does beyond this is excess (docs/decisions/047-bounded-apply.md).
+// A call may pass over its arguments and documents about four times, whatever its budget, up to
+// Meter::kGrantedWorkMax. All beyond this is excess (docs/decisions/047-bounded-apply.md).
 
 // A read with at most this work is short enough for a net loop, and is always free.
 inline constexpr int64_t kJsonShortWork = 8192;
@@ -58,9 +58,10 @@ inline constexpr int64_t kJsonWorkPerByte = 16;
 
 inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
   const auto bytes = static_cast<int64_t>(arg_bytes);
-  const Budget budget = BudgetWith(ctx, {.work = kJsonShortWork + kJsonWorkPerByte * bytes,
-                                         .growth = kJsonShortBytes + 4 * bytes});
-  return {budget.work_left(), budget.growth_left()};
+  const Budget budget = BudgetWith(ctx, {.work = kJsonShortWork, .growth = kJsonShortBytes});
+  json::Meter meter(budget.work_left(), budget.growth_left());
+  meter.Grant(kJsonWorkPerByte * bytes, 4 * bytes);
+  return meter;
 }
 
 // Adds the free passes over a document. Its text may take six times its packed size.

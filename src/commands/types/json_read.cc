@@ -15,6 +15,7 @@
 
 #include "base/function_ref.h"
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
@@ -66,8 +67,16 @@ class DocumentReader {
       ReadNow(root);
       return true;
     }
-    json::Meter little(kJsonShortWork, kJsonShortBytes);
-    if (TryAnswer(answer_, {args_, root, little, ctx_.reply})) return true;
+    // A path can waste its attempt on even the smallest document, so all attempts together may
+    // cost about one pass over their documents.
+    const size_t size = root.packed().size();
+    const size_t copied = std::min(size, kNotWorthCursor);
+    locked_work_left_ += kElementWork + static_cast<int64_t>(copied);
+    const int64_t allowed = std::min(locked_work_left_, kJsonShortWork);
+    json::Meter little(allowed, kJsonShortBytes);
+    const bool answered = TryAnswer(answer_, {args_, root, little, ctx_.reply});
+    locked_work_left_ -= std::min(little.work_done(), allowed);
+    if (answered) return true;
     if (!ctx_.deferred->Accepts()) return false;
     if (later_ == nullptr) {
       later_ = std::make_shared<Later>(
@@ -75,7 +84,7 @@ class DocumentReader {
     }
     const auto held = std::make_shared<HeldString>(ctx_.keyspace, &object, root.packed());
     // The first attempt was charged for the text that it was about to print.
-    const size_t bytes = std::min(root.packed().size(), static_cast<size_t>(little.work_done()));
+    const size_t bytes = std::clamp(static_cast<size_t>(little.work_done()), copied, size);
     ctx_.deferred->Add(
         ctx_.reply, bytes, [answer = answer_, later = later_, held](resp::ReplyWriter& reply) {
           const std::vector<std::string_view> args(later->args.begin(), later->args.end());
@@ -105,6 +114,7 @@ class DocumentReader {
   Context& ctx_;
   const Args args_;
   const JsonAnswer answer_;
+  int64_t locked_work_left_ = kJsonShortWork;
   std::optional<json::Meter> meter_;
   std::shared_ptr<Later> later_;
 };

@@ -52,6 +52,7 @@ class JsonWrite {
       KIWI_ASSIGN_OR_RETURN(const int depth, json::Parse(text, meter_, &parsed.bytes));
       parsed.depth = std::max(parsed.depth, depth);
     }
+    parsed_bytes_ += parsed.bytes.size();
     return parsed;
   }
 
@@ -94,15 +95,15 @@ class JsonWrite {
   // Charges the transaction or script, and replies if the call has failed.
   void Finish(const Status& status) {
     if (!status.ok() && meter_.exhausted()) return RefuseOverBudget(ctx_);
-    // A transaction has brought its arguments along, but a script can pass the same ones many
-    // times.
+    // A transaction has brought its arguments along, so one pass over them is free. A script can
+    // pass the same ones many times.
     const auto free_work =
-        ctx_.script != nullptr ? 0 : kJsonWorkPerByte * static_cast<int64_t>(arg_bytes_);
+        ctx_.script != nullptr ? 0 : kJsonWorkPerByte / 4 * static_cast<int64_t>(arg_bytes_);
     const size_t free_bytes =
         ctx_.script != nullptr ? arg_bytes_ : json::PackedBytesMax(arg_bytes_);
-    Spend(ctx_.budget,
-          {.work = std::max<int64_t>(meter_.work_done() - free_work, 0),
-           .growth = static_cast<int64_t>(grown_bytes_ - std::min(grown_bytes_, free_bytes))});
+    const size_t bytes = std::max(grown_bytes_, parsed_bytes_);
+    Spend(ctx_.budget, {.work = std::max<int64_t>(meter_.work_done() - free_work, 0),
+                        .growth = static_cast<int64_t>(bytes - std::min(bytes, free_bytes))});
     if (!status.ok()) ctx_.reply.Error(status.message());
   }
 
@@ -110,7 +111,8 @@ class JsonWrite {
   Context& ctx_;
   const size_t arg_bytes_;
   json::Meter meter_;
-  size_t grown_bytes_ = 0;
+  size_t grown_bytes_ = 0;   // By patches.
+  size_t parsed_bytes_ = 0;  // Covers whole documents, which may be larger than their text.
 };
 
 // kRun either changes the data and replies, or does neither and returns the error.

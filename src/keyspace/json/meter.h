@@ -18,6 +18,9 @@ class Meter {
  public:
   // No limit lets one operation hold more memory than this.
   static constexpr int64_t kBytesMax = int64_t{1} << 30;
+  // All grants together add at most this work. Even at 25 ns a unit, that stays within the five
+  // seconds that the applier's watchdog allows beyond apply-work-limit (request/engine.cc).
+  static constexpr int64_t kGrantedWorkMax = 150'000'000;
 
   Meter(int64_t work, int64_t bytes) : work_max_(work), bytes_left_(std::min(bytes, kBytesMax)) {}
   // Returns a meter for callers that have bounded their input themselves.
@@ -47,12 +50,15 @@ class Meter {
   void Release(size_t bytes) { bytes_left_ += static_cast<int64_t>(bytes); }
   // Raises the limits. It does not revive a meter that has run out.
   void Grant(int64_t work, int64_t bytes) {
+    work = std::min(work, kGrantedWorkMax - work_granted_);
+    work_granted_ += work;
     work_max_ += work;
     bytes_left_ = std::min(bytes_left_ + bytes, kBytesMax);
   }
 
  private:
   int64_t work_max_;
+  int64_t work_granted_ = 0;
   int64_t work_done_ = 0;
   int64_t bytes_left_;
   bool exhausted_ = false;

@@ -151,6 +151,26 @@ def test_a_small_budget_allows_passes_over_a_large_document(start_node):
     assert "limit" in error_of(client.command("EVAL", "for i = 1, 3 do redis.call('JSON.GET', 'k') end", 0))
 
 
+def test_the_free_work_does_not_grow_with_the_data_without_end(start_node):
+    """Each comparison is priced at 24 million units, although it ends at the first element."""
+    client = start_node({"storage.apply-work-limit": 1000}).client()
+    ok(client.command("JSON.SET", "k", "$", json.dumps({"a": [0, "x" * 12_000_000], "b": [1], "c": [0] * 7})))
+    assert client.command("JSON.DEL", "k", "$[?$.a == $.b]") == 0
+    assert error_of(client.command("JSON.DEL", "k", "$.c[?$.a == $.b]")) == OVER_BUDGET
+
+
+def test_a_script_pays_for_the_packed_size(start_node):
+    client = start_node({"storage.apply-growth-limit": 100_000}).client()
+    script = "for i = 1, 9 do redis.call('JSON.SET', i, '$', ARGV[1]) end"
+    assert "limit" in error_of(client.command("EVAL", script, 0, "[" + "[]," * 3000 + "0]"))
+
+
+def test_mget_answers_each_key_when_the_path_is_too_costly_for_the_lock(client):
+    ok(client.command("JSON.MSET", "a", "$", "[1]", "b", "$", "[2]"))
+    path = "$[" + "7," * 100 + "0]"
+    assert client.command("JSON.MGET", *["a", "none", "b"] * 20, path) == [b"[1]", None, b"[2]"] * 20
+
+
 def test_maxmemory_counts_each_match(start_node):
     client = start_node({"maxmemory": "20mb"}).client()
     ok(client.command("JSON.SET", "k", "$", json.dumps([0] * 400)))
