@@ -54,7 +54,7 @@ inline size_t JsonArgBytes(Args args) {
 // A read with at most this work is short enough for a net loop, and is always free.
 inline constexpr int64_t kJsonShortWork = 8192;
 inline constexpr int64_t kJsonShortBytes = 1 << 20;
-inline constexpr int64_t kJsonWorkPerByte = 16;
+inline constexpr int64_t kJsonWorkPerByte = 4;
 
 inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
   const auto bytes = static_cast<int64_t>(arg_bytes);

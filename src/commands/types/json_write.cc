@@ -95,10 +95,10 @@ class JsonWrite {
   // Charges the transaction or script, and replies if the call has failed.
   void Finish(const Status& status) {
     if (!status.ok() && meter_.exhausted()) return RefuseOverBudget(ctx_);
-    // A transaction has brought its arguments along, so one pass over them is free. A script can
-    // pass the same ones many times.
+    // A transaction has brought its arguments along, but a script can pass the same ones many
+    // times.
     const auto free_work =
-        ctx_.script != nullptr ? 0 : kJsonWorkPerByte / 4 * static_cast<int64_t>(arg_bytes_);
+        ctx_.script != nullptr ? 0 : kJsonWorkPerByte * static_cast<int64_t>(arg_bytes_);
     const size_t free_bytes =
         ctx_.script != nullptr ? arg_bytes_ : json::PackedBytesMax(arg_bytes_);
     const size_t bytes = std::max(grown_bytes_, parsed_bytes_);

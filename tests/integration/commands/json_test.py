@@ -152,11 +152,13 @@ def test_a_small_budget_allows_passes_over_a_large_document(start_node):
 
 
 def test_the_free_work_does_not_grow_with_the_data_without_end(start_node):
-    """Each comparison is priced at 24 million units, although it ends at the first element."""
+    """Each comparison is priced at 14 million units, although it ends at the first element."""
     client = start_node({"storage.apply-work-limit": 1000}).client()
-    ok(client.command("JSON.SET", "k", "$", json.dumps({"a": [0, "x" * 12_000_000], "b": [1], "c": [0] * 7})))
-    assert client.command("JSON.DEL", "k", "$[?$.a == $.b]") == 0
-    assert error_of(client.command("JSON.DEL", "k", "$.c[?$.a == $.b]")) == OVER_BUDGET
+    document = {"a": [0, "x" * 7_000_000], "b": [1], "eleven": [0] * 11, "pad": [0] * 5}
+    ok(client.command("JSON.SET", "k", "$", json.dumps(document)))
+    ok(client.command("JSON.SET", "k", "$.pad[*]", json.dumps("x" * 7_000_000)))
+    assert client.command("JSON.DEL", "k", "$.pad[?$.a == $.b]") == 0
+    assert error_of(client.command("JSON.DEL", "k", "$.eleven[?$.a == $.b]")) == OVER_BUDGET
 
 
 def test_a_script_pays_for_the_packed_size(start_node):
