@@ -99,6 +99,8 @@ peers::Answer PauseHere(const ServerView& server, const PauseClients& request) {
     return {};
   }
   const int64_t now_ms = NowMs(server);
+  // A pause whose time is up must not pass its mode on, even if no timer has ended it yet.
+  dispatcher.EndPauseInTime(now_ms);
   const int64_t longest_ms = std::numeric_limits<int64_t>::max() - now_ms;
   dispatcher.Pause(request.only_writes ? PauseMode::kWrites : PauseMode::kAll,
                    now_ms + std::clamp<int64_t>(*request.timeout_ms, 0, longest_ms));

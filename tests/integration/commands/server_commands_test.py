@@ -60,6 +60,14 @@ def test_a_write_pause_ends_at_unpause_or_at_its_timeout(node, client):
         assert writer.command("SET", "a", 2) == "OK"
 
 
+def test_a_pause_that_has_timed_out_does_not_make_the_next_one_stricter(client):
+    ok(client.command("MULTI"))
+    for command in ("CLIENT PAUSE 1 ALL", "DEBUG SLEEP 0.002", "CLIENT PAUSE 600000 WRITE", "INFO clients",
+                    "CLIENT UNPAUSE"):
+        assert client.command(*command.split()) == "QUEUED"
+    assert b"paused_actions:write" in client.command("EXEC")[3]
+
+
 def test_one_checkpoint_runs_at_a_time(start_node):
     client = start_node(FAULTS).client()
     ok(client.command("SET", "a", 1))
