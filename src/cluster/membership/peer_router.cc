@@ -147,7 +147,9 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
 
 void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
   int64_t leader_us = 0;
-  if (!Get(&payload, &leader_us) || from != parts_.node->leader()) return;
+  // On a new link, the time may arrive before the Raft message that names its sender as the leader.
+  const raft::NodeId leader = parts_.node->leader();
+  if (!Get(&payload, &leader_us) || (leader != from && leader != raft::kNoNode)) return;
   parts_.node->running_clock().Heard(leader_us);
 }
 
@@ -169,6 +171,12 @@ void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
 }
 
 void PeerRouter::OnServiceUp(raft::NodeId peer) {
+  // A node that has just started may lead before the next broadcast. It would then continue the
+  // replicated clock from its own wall clock, and keys could expire early.
+  if (parts_.node->is_leader()) {
+    (void)parts_.transport->SendService(peer, kTimeKind,
+                                        Encode(parts_.node->running_clock().WallUs()));
+  }
   parts_.clients.calls->OnPeerUp(peer);
   parts_.node->proposer().Unblock();
   parts_.clients.pubsub->OnPeerUp(peer);

@@ -5,6 +5,7 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
+from testing.leader_changes import depose
 from testing.resp import RespError, encode, ok
 from testing.wait import wait_until
 
@@ -135,3 +136,16 @@ def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
         return rounds == 50
 
     wait_until("keys have expired during 50 requests for a change", enough_keys_expired, seconds=500)
+
+
+def test_a_node_that_leads_just_after_its_start_continues_the_replicated_clock(start_cluster):
+    cluster = start_cluster(CLOCK_FAULTS | STEADY)
+    for _ in range(3):  # In any one round, the leader's periodic message may arrive in time.
+        leader, heir = cluster.leader(), cluster.followers()[0]
+        set_clock(leader, -DAY_MS)
+        ok(leader.command("SET", "lives", "v", "PX", DAY_MS // 2))
+        heir.stop()
+        heir.start()
+        depose(leader, [heir], "transfer")
+        assert heir.command("GET", "lives") == b"v"
+        set_clock(leader, 0)
