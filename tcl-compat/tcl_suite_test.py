@@ -90,8 +90,9 @@ def fresh_server(mode, tree, options):
         with Cluster(options | STEADY) as cluster:
             yield cluster.leader() if mode == "leader" else cluster.followers()[0]
     elif mode == "balanced":
+        # The suite lowers busy-reply-threshold to 1 ms, so a node fails its health check during ordinary scripts.
         with Cluster(options | STEADY, metrics=True) as cluster, \
-                LoadBalancer([*cluster.followers(), cluster.leader()], "roundrobin") as balancer:
+                LoadBalancer([*cluster.followers(), cluster.leader()], "roundrobin", closes_sessions=False) as balancer:
             count_blocked_on_all_nodes(tree, cluster.servers)
             yield balancer
     elif mode == "valkey":

@@ -124,10 +124,19 @@ def test_malformed_entry_is_refused(tmp_path, entry):
         load_entry(tmp_path, "standalone", entry)
 
 
-@pytest.mark.parametrize("suite", SUITES)
-def test_document_states_the_expected_totals(suite):
-    units = load_expectations(suite, "standalone").values()
+def totals(suite, mode, own_servers=True):
+    """Returns the number of tests, and the number of those that must pass."""
+    units = [unit for unit in load_expectations(suite, mode).values() if own_servers or not unit.own_servers]
     total = sum(unit.tests for unit in units)
-    passed = total - sum(len(unit.fails | unit.skipped | unit.unreached) for unit in units)
-    document = " ".join((paths.ROOT / "docs" / "compatibility.md").read_text().split())
-    assert f"| Valkey {suite} | {total} | {passed} " in document
+    # unit/scripting runs its tests of timeouts four times under the same names.
+    return total, total - sum(4 if name.startswith("Timedout ") else 1
+                              for unit in units for name in unit.fails | unit.skipped | unit.unreached)
+
+
+def test_document_states_the_expected_totals():
+    document = (paths.ROOT / "docs" / "compatibility.md").read_text()
+    for suite in SUITES:
+        assert "| Valkey {} | {} | {} |".format(suite, *totals(suite, "standalone")) in document
+    assert "| {} | {} | {} |".format(*totals("9.1", "standalone"), totals("9.1", "follower")[1]) in document
+    assert "| {} | {} | {} | {} |".format(*totals("8.1", "standalone", own_servers=False), totals("8.1", "follower")[1],
+                                          totals("8.1", "balanced")[1]) in document

@@ -26,10 +26,11 @@ def create_app_user(server):
 class LoadBalancer:
     """HAProxy on `port`, which a `with` block starts and stops. The servers need metrics ports without TLS.
 
-    With the algorithm "roundrobin", connections go to the servers in the given order.
+    With the algorithm "roundrobin", connections go to the servers in the given order. Without `closes_sessions`, a
+    server that fails its health check keeps its connections.
     """
 
-    def __init__(self, servers, algorithm=None):
+    def __init__(self, servers, algorithm=None, closes_sessions=True):
         self.servers, self.port, self._status_port = servers, free_port(), free_port()
         text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
         text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
@@ -38,6 +39,8 @@ class LoadBalancer:
         text = re.sub(r"maxconn \d+", "maxconn 400", text)  # This fits the usual limit of 1024 descriptors.
         if algorithm:
             text = re.sub(r"balance \w+", f"balance {algorithm}", text)
+        if not closes_sessions:
+            text = text.replace(" on-marked-down shutdown-sessions", "")
         self._text = text + "".join(f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}\n"
                                     for each in servers)
         self._process = None
