@@ -88,7 +88,7 @@ void PeerRouter::OnMessage(raft::Message&& message) {
     return;
   }
   if (!message.entries.empty() && parts_.node->backlogged()) return;
-  parts_.node->Step(std::move(message));
+  parts_.node->driver().Step(std::move(message));
 }
 
 void PeerRouter::OnUnreachable(raft::NodeId peer) {

@@ -15,7 +15,7 @@ namespace {
 
 // A net loop that writes the log returns to its sockets after this many writes, even if more
 // proposals are queued.
-constexpr int kWritesOnLoop = 4;
+constexpr int kWritesByProposer = 4;
 // How often the log thread runs its periodic tasks, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
 constexpr int64_t kSyncIntervalNs = 1'000'000'000;
@@ -74,13 +74,6 @@ void LogPersister::Wake() {
     parts_.writer->Wake();
 }
 
-void LogPersister::Step(Message message) {
-  const bool may_append = !message.entries.empty() || message.type == MessageType::kAppendResponse;
-  const bool owns_log = may_append && !options_.log_on_disk && parts_.writer->Acquire();
-  parts_.driver->Step(std::move(message));
-  if (owns_log) Drive(Owner::kReceiver);
-}
-
 void LogPersister::Flush() {
   if (parts_.writer->Acquire()) Drive(Owner::kLifecycle);
 }
@@ -126,21 +119,20 @@ bool LogPersister::HasWork() const {
 
 void LogPersister::Drive(Owner owner) {
   LogWriter& writer = *parts_.writer;
-  const bool on_loop = owner == Owner::kProposer || owner == Owner::kReceiver;
+  const bool by_proposer = owner == Owner::kProposer;
   const bool on_log_thread = owner == Owner::kLogThread;
-  RaftDriver::WorkLimits limits{
-      .inline_caller = on_loop || owner == Owner::kCheckpointThread,
-      .caller_applies = owner == Owner::kProposer || owner == Owner::kLifecycle};
+  RaftDriver::WorkLimits limits{.inline_caller = by_proposer || owner == Owner::kCheckpointThread,
+                                .caller_applies = by_proposer || owner == Owner::kLifecycle};
   int64_t writes_left = std::numeric_limits<int64_t>::max();
-  if (limits.inline_caller) writes_left = on_loop ? kWritesOnLoop : 1;
+  if (limits.inline_caller) writes_left = by_proposer ? kWritesByProposer : 1;
   const int64_t turn_end_ns = on_log_thread ? parts_.clock->MonotonicNs() + kTurnNs : 0;
 
   for (;;) {
-    if (!on_loop || CompactsWithoutBlocking()) Compact();
+    if (!by_proposer || CompactsWithoutBlocking()) Compact();
     if (parts_.driver->storage_failed()) return writer.Release();
     if (repair_waits_.load(std::memory_order_relaxed)) return writer.Release();
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
-    limits.any_work = !turn_over && !(on_loop && compaction_due_.load());
+    limits.any_work = !turn_over && !(by_proposer && compaction_due_.load());
     limits.writes = writes_left > 0;
     std::optional<LogWork> work = parts_.driver->TakeLogWork(limits);
 

@@ -119,9 +119,6 @@ class LogPersister {
   // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does
   // not write them.
   void Wake();
-  // Passes a peer's message to the core. A log in memory cannot block, so this thread also appends
-  // the message's entries, or the leader's next entry, without a switch to the log thread and back.
-  void Step(Message message);
   // Writes all pending work on this thread, unless another thread owns the log. The caller must
   // apply the entries that this commits.
   void Flush();
@@ -156,7 +153,7 @@ class LogPersister {
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
-  enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kReceiver, kLifecycle };
+  enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
   // A reader needs the entries after `index`, which are kept up to a log of `log_bytes_max`.
   struct Hold {
     LogIndex index = 0;

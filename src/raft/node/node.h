@@ -133,8 +133,6 @@ class Node {
   std::string storage_error() const;
 
   // --- Replication ---
-  // Takes a peer's message. Call on the transport's thread.
-  void Step(Message message) { persister_.Step(std::move(message)); }
   // Implements SnapshotHost::ProvideCheckpoint.
   Status ProvideCheckpoint(LogIndex index);
   // Returns true while a log in memory is full of entries that wait for the applier. The node must

@@ -16,10 +16,6 @@ constexpr size_t kEnvelopeBytesMax = 32;
 static_assert(kProposalBytesMax + kProposalOverhead + kEnvelopeBytesMax <= kEntryBytesMax);
 // Copies of at least this size run without the core's lock and mu_.
 constexpr size_t kLargeCopyBytes = 256 << 10;
-// A log on disk batches proposals while it syncs. A log in memory would replicate each one alone,
-// at the cost of four messages per follower. So after an entry below this size, the leader collects
-// proposals until the entry before that one is committed. Larger entries are pipelined freely.
-constexpr size_t kSmallEntryBytes = 64 << 10;
 
 void FailAll(const std::vector<Proposal*>& proposals, ProposalError error) {
   for (Proposal* const proposal : proposals) proposal->Failed(error);
@@ -44,8 +40,7 @@ void Proposer::Propose(Proposal* proposal) {
 
 bool Proposer::HasWork() const {
   return (queue_.Has(BulkPolicy(), throttled_.load()) || resend_due_.load()) &&
-         !parts_.checkpoints->log_full() && BatchBytesMax() > 0 && !blocked_.load() &&
-         awaited_.load() == 0;
+         !parts_.checkpoints->log_full() && BatchBytesMax() > 0 && !blocked_.load();
 }
 
 // Returns the size limit of the next batch. A leader lowers it while a checkpoint falls behind the
@@ -95,7 +90,7 @@ bool Proposer::Batch(Core& core, const Round& round) {
     if (parts_.checkpoints->failed()) FailQueued(ProposalError::kStorage);
     return true;
   }
-  if (BatchBytesMax() == 0 || awaited_.load() != 0) return true;
+  if (BatchBytesMax() == 0) return true;
   if (tracker_.leads() && !round.may_append) {
     blocked_ = true;
     return true;
@@ -225,11 +220,6 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   leaderless_since_ns_.reset();
   throttle_.Add(entry.index, draft.throttled_bytes);
   last_proposed_.store(entry.index, std::memory_order_relaxed);
-  if (const LogIndex previous = entry.index - 1; !options_.log_on_disk && peers_ != nullptr &&
-                                                 draft.bytes < kSmallEntryBytes &&
-                                                 core.commit_index() < previous) {
-    awaited_ = previous;
-  }
   tracker_.OnAppended(std::move(entry));
   entries_proposed_.fetch_add(1, std::memory_order_relaxed);
 }
@@ -288,7 +278,6 @@ void Proposer::OnLeaderChanged(Term term, NodeId leader) {
   tracker_.OnLeaderChanged(term, leader, parts_.clock->MonotonicNs());
   leads_ = tracker_.leads();
   throttle_.Clear();
-  awaited_ = 0;
   leader_disk_failed_since_ns_.reset();
   if (leader == kNoNode) return;
   leaderless_since_ns_.reset();
@@ -297,10 +286,6 @@ void Proposer::OnLeaderChanged(Term term, NodeId leader) {
 
 std::optional<AppendedEntry> Proposer::OnCommitted(const Entry& entry) {
   MutexLock lock(mu_);
-  if (entry.index == awaited_.load()) {
-    awaited_ = 0;
-    if (!parts_.writer->owned() && !queue_.empty()) parts_.writer->Wake();
-  }
   ProposalTracker::Outcomes outcomes;
   std::optional<AppendedEntry> own = tracker_.OnCommitted(entry.term, entry.index, &outcomes);
   Settle(outcomes);

@@ -195,8 +195,6 @@ class Proposer final : public ForwardedProposals {
   std::atomic<bool> resend_due_{false};
   std::atomic<uint64_t> entries_proposed_{0};
   std::atomic<LogIndex> last_proposed_{0};
-  // The next entry collects proposals until the entry at this index is committed; 0 for no wait.
-  std::atomic<LogIndex> awaited_{0};
   Term applied_term_ = 0;  // Applier only.
 
   mutable Mutex mu_;
