@@ -71,8 +71,10 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
     return Impossible(
         "no node that answers has data: name a backup, an archive, or a checkpoint in a node's "
         "quarantine folder, or start empty");
-  if (request.source == Source::kSurvivors && donor.peers.cache)
-    return Impossible("the survivors of a cache may hold deleted values: use --empty, or a backup");
+  if (request.source == Source::kSurvivors && donor.peers.cache && request.donor == raft::kNoNode)
+    return Impossible(
+        "the survivors of a cache may hold deleted values: use --empty, or accept the keys of one "
+        "with --from-node");
   return initial_members;
 }
 
