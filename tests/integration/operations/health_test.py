@@ -617,8 +617,9 @@ def test_status_names_a_member_that_it_cannot_ask(cluster):
     leader, (full, frozen) = cluster.wait_serving(), cluster.followers()
     with full.client() as operator:
         ok(operator.command("CONFIG", "SET", "maxclients", 1))
-        done = wait_until("status is degraded", lambda: (each := ctl("status", node=leader)).returncode == 3 and each)
-        assert "it reports to its peers: maxclients" in done.stdout
+        # The leader may still have the summary that the node sent while the cluster was starting.
+        wait_until("status names the condition", lambda: (done := ctl("status", node=leader)).returncode == 3
+                   and "it reports to its peers: maxclients" in done.stdout)
         ok(operator.command("CONFIG", "SET", "maxclients", 100))
     frozen.pause()
     assert f"node {frozen.id}: it " in refusal(ctl("status", "--wait", "--timeout", 1, node=leader))
