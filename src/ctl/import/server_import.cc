@@ -239,6 +239,7 @@ class ServerImport {
   // Checks that Kiwi has all data of the source, and that the source takes no more writes.
   Status Verify();
   // Pause and ObserveQuiet each perform the final catch-up, and then set final_changes_.
+  Status AwaitSource();
   Status Pause();
   Status ObserveQuiet();
   // Fails if the source has taken a write since final_changes_ was set.
@@ -670,7 +671,23 @@ Status ServerImport::Verify() {
   return CheckComplete();
 }
 
+// Gives a source that runs a long script some time, because a failed cutover costs the whole
+// import.
+Status ServerImport::AwaitSource() {
+  constexpr int kAttemptsMax = 10;  // Ask itself tries for a few seconds.
+  for (SourceServer& server : source_.servers()) {
+    for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+      const Status answered = server.Ask(0, {"PING"}).status();
+      if (answered.code() != StatusCode::kUnavailable) break;
+      report_->Warn("the cutover waits, because " + std::string(answered.message()));
+      KIWI_RETURN_IF_ERROR(CheckNotStopped());
+    }
+  }
+  return {};
+}
+
 Status ServerImport::Pause() {
+  KIWI_RETURN_IF_ERROR(AwaitSource());
   KIWI_RETURN_IF_ERROR(CannotFence(CheckFence()));
   // Deal with the writes that arrived during CheckFence, so that they do not lengthen the pause.
   KIWI_RETURN_IF_ERROR(Converge());
