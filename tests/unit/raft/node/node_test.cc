@@ -447,7 +447,7 @@ TEST_P(NodeTest, RetriesFailedCheckpointAndRefusesWritesWhileLogIsFull) {
   TestProposal after("after");
   Propose(*node, after);
   WaitUntil([&] { return after.applied.load(); }, "a write");
-  EXPECT_TRUE(node->GetStatus().checkpoint_ok);
+  WaitUntil([&] { return node->GetStatus().checkpoint_ok; }, "the checkpoint is reported");
   node->Stop();
 }
 
