@@ -405,7 +405,7 @@ void ImportTarget::Summarize() const {
                std::to_string(db);
   }
   if (!details.empty()) details += ")";
-  if (libraries_.size() > 0)
+  if (!libraries_.empty())
     details += " and " + std::to_string(libraries_.size()) + " function libraries";
   std::string more;
   if (expired_ > 0) more += "; " + std::to_string(expired_) + " had expired";
