@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "keyspace/checkpoint.h"
+#include "keyspace/json/printer.h"
 #include "test_files.h"
 #include "workload.h"
 
@@ -54,6 +55,8 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
                       [&](const ScoredMember& item) { found += item.member.empty(); });
         } else if (object->type() == Type::kStream) {
           StreamOf(*object).ForEach({}, [&](const StreamEntry& e) { found += e.field_count > 1; });
+        } else if (object->type() == Type::kJson) {
+          found += json::ToText(JsonOf(*object)).empty();
         } else {
           StringScratch scratch;
           found += StringBytes(*object, scratch).size() > 1'000'000;
