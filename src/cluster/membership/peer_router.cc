@@ -147,10 +147,11 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
 
 void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
   int64_t leader_us = 0;
-  // On a new link, the time may arrive before the Raft message that names its sender as the leader.
-  const raft::NodeId leader = parts_.node->leader();
-  if (!Get(&payload, &leader_us) || (leader != from && leader != raft::kNoNode)) return;
-  parts_.node->running_clock().Heard(leader_us);
+  if (!Get(&payload, &leader_us)) return;
+  // After a start, the time may arrive before the Raft message that names its sender as the leader.
+  // Even a deposed leader knows the replicated clock better than this node's wall clock does.
+  raft::EntryClock& clock = parts_.node->running_clock();
+  if (from == parts_.node->leader() || !clock.synchronized()) clock.Heard(leader_us);
 }
 
 void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {

@@ -51,6 +51,10 @@ class EntryClock final : public Clock {
   // Returns the cluster's Unix time, which follows the leader's wall clock.
   int64_t UnixUs() { return WallUs() + applied().unix_offset_ms * 1000; }
 
+  // Returns false until this node has led or has heard a leader's time. It follows its own wall
+  // clock until then.
+  bool synchronized() const { return base_us_.load(std::memory_order_acquire) != kUnknown; }
+
   // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it
   // broadcasts its time.
   //
