@@ -1,4 +1,4 @@
-// What the reads of documents (json_read.cc) and their writes (json_write.cc) share.
+// Errors, budgets and helpers for the reads (json_read.cc) and writes (json_write.cc) of documents.
 #pragma once
 
 #include <cstddef>
@@ -67,7 +67,7 @@ inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
 // Adds the free passes over a document. Its text may take six times its packed size.
 inline void GrantPasses(json::Value document, json::Meter& meter) {
   const auto bytes = static_cast<int64_t>(document.packed().size());
-  meter.Grant(kJsonWorkPerByte * bytes, 8 * bytes);
+  meter.Grant(kJsonWorkPerByte * bytes, 6 * bytes);
 }
 
 // Replies with an integer, or with a double if the number is none or too large for RESP.

@@ -97,7 +97,7 @@ class DocumentReader {
   }
 
  private:
-  // What the deferred parts of the reply share.
+  // Shared by the deferred parts of the reply.
   struct Later {
     std::vector<std::string> args;
     json::Meter meter;

@@ -1,4 +1,4 @@
-// This is the only source that includes simdjson's header, which takes seconds to compile.
+// No other source includes simdjson's header, which takes seconds to compile.
 #include "keyspace/json/parser.h"
 
 #include <simdjson.h>

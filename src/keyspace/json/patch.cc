@@ -117,7 +117,7 @@ void Patch::MergeInOrder(std::span<const Match> matches, Value changes) {
     }
     std::string merged;
     AppendMerged(count > 1 ? Value(with_inner.data()) : outer.value, changes, meter_, &merged);
-    // What is left of the target fitted before, and the rest is as deep as `changes`.
+    // The kept members of the target fitted before, and the others are as deep as `changes`.
     Replace(outer, {Keep(std::move(merged)), changes.Depth()});
     matches = matches.subspan(count);
   }

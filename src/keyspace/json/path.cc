@@ -99,18 +99,18 @@ class PathParser {
     std::string text = "\"";
     size_t i = 1;
     for (; i < rest_.size() && rest_[i] != quote; ++i) {
-      if (rest_[i] == '\\' && ++i < rest_.size()) {
+      if (rest_[i] == '\\') {
+        if (++i == rest_.size()) break;
         if (quote == '\'' && rest_[i] == '"') return Fail("a valid string");
         if (quote == '"' || rest_[i] != '\'') text += '\\';
-      } else if (i == rest_.size()) {
-        break;
       } else if (rest_[i] == '"') {
         text += '\\';
       }
       text += rest_[i];
     }
     if (i == rest_.size()) return Fail("a closing quote");
-    if (!json::Parse(text += '"', meter_, packed).ok()) return Fail("a valid string");
+    text += '"';
+    if (!json::Parse(text, meter_, packed).ok()) return Fail("a valid string");
     rest_.remove_prefix(i + 1);
     return true;
   }

@@ -66,7 +66,7 @@ void Printer::Name(std::string_view name) {
   Item();
   PrintString(name);
   out_ += ':';
-  if (!format_.space.empty() && Reserve(format_.space.size())) out_ += format_.space;
+  if (!format_.space.empty() && ReserveWhitespace(format_.space.size())) out_ += format_.space;
 }
 
 void Printer::Close(char bracket) {
@@ -78,10 +78,13 @@ void Printer::Close(char bracket) {
 
 void Printer::BreakLine() {
   const size_t bytes = format_.newline.size() + depth_ * format_.indent.size();
-  if (bytes == 0 || !meter_.Spend(depth_) || !Reserve(bytes)) return;
+  if (bytes == 0 || !meter_.Spend(depth_) || !ReserveWhitespace(bytes)) return;
   out_ += format_.newline;
   for (size_t i = 0; i < depth_; ++i) out_ += format_.indent;
 }
+
+// Print charges a unit for each byte of a value, and whitespace costs the same.
+bool Printer::ReserveWhitespace(size_t bytes) { return meter_.Spend(bytes) && Reserve(bytes); }
 
 bool Printer::Reserve(size_t more) {
   if (meter_.exhausted()) return false;

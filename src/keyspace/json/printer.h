@@ -41,6 +41,7 @@ class Printer {
   void BreakLine();
   // Charges the meter for the text so far, and for `more` bytes. Returns false if it has run out.
   bool Reserve(size_t more);
+  bool ReserveWhitespace(size_t bytes);
 
   std::string& out_;
   Meter& meter_;

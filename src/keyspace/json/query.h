@@ -42,7 +42,7 @@ struct Query {
 
 struct Expression {
   enum class Op : uint8_t {
-    // These are true or false.
+    // Tests, which yield true or false.
     kOr,
     kAnd,
     kNot,

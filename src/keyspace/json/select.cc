@@ -3,6 +3,7 @@
 #include <array>
 #include <span>
 #include <string>
+#include <unordered_map>
 #include <utility>
 
 #include "keyspace/json/path.h"
@@ -145,9 +146,19 @@ class Evaluator {
     std::optional<Value> only;  // Set if `count` is 1.
   };
 
+  // An absolute query has one result for all values that its filter tests, so it runs only once.
   Found Run(const Query& query, Value current) {
+    if (query.is_relative) return RunFrom(query, current);
+    if (!meter_.Spend(kMatchWork)) return {};
+    if (const auto known = absolute_.find(&query); known != absolute_.end()) return known->second;
+    meter_.Spend(4 * kMatchWork);  // The entry is allocated.
+    const Found found = RunFrom(query, root_);
+    absolute_.emplace(&query, found);
+    return found;
+  }
+
+  Found RunFrom(const Query& query, Value start) {
     if (!meter_.Spend(query.segments.size())) return {};
-    const Value start = query.is_relative ? current : root_;
     if (query.is_singular()) {
       const std::optional<Match> match = Follow(query.segments, start);
       return match ? Found{1, match->value} : Found();
@@ -209,6 +220,7 @@ class Evaluator {
 
   const Value root_;
   Meter& meter_;
+  std::unordered_map<const Query*, Found> absolute_;
 };
 
 }  // namespace

@@ -137,7 +137,7 @@ def test_bad_input_changes_nothing(start_node):
         ("64 levels", "JSON.DEL", "k", "$" + "[?@" * 65 + "]" * 65),
         ("64 levels", "JSON.GET", "k", "$[?" + "(" * 100_000), (OVER_BUDGET, "JSON.GET", "k", explosion),
         (OVER_BUDGET, "JSON.DEL", "k", explosion), (OVER_BUDGET, "JSON.GET", "k", "INDENT", " " * MB),
-        (OVER_BUDGET, "JSON.CLEAR", "k", "$" + "..[?$" * 20 + "]" * 20),
+        (OVER_BUDGET, "JSON.CLEAR", "k", "$" + "..[?@" * 20 + "]" * 20),
     ]:
         assert error in error_of(client.command(*command)), shlex.join(map(str, command))[:100]
     assert client.command("DEBUG", "DIGEST") == before
@@ -149,6 +149,12 @@ def test_a_small_budget_allows_passes_over_a_large_document(start_node):
     assert client.command("JSON.GET", "k", "$[?@.id == 4999].id") == b"[4999]"
     assert client.command("JSON.DEL", "k", "$..name") == 5000
     assert "limit" in error_of(client.command("EVAL", "for i = 1, 3 do redis.call('JSON.GET', 'k') end", 0))
+
+
+def test_a_filter_evaluates_an_absolute_query_once(start_node):
+    client = start_node({"storage.apply-work-limit": 1000}).client()
+    ok(client.command("JSON.SET", "k", "$", json.dumps({f"member {i}": i for i in range(5000)} | {"limit": 4998})))
+    assert client.command("JSON.GET", "k", "$[?@ > $.limit]") == b"[4999]"
 
 
 def test_the_free_work_does_not_grow_with_the_data_without_end(start_node):
