@@ -1,0 +1,28 @@
+// The fields that FT.SEARCH returns for a hit, as RediSearch 2.10 formats them. These functions
+// take a copy of the document, and need no lock.
+#pragma once
+
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "keyspace/json/value.h"
+#include "keyspace/types/hash_value.h"
+#include "search/index/hits.h"
+#include "search/language/request.h"
+
+namespace kiwi::search {
+
+// Names and values, in the order of the reply.
+using Content = std::vector<std::pair<std::string, std::string>>;
+
+// `fields` are the live fields of the hash. With RETURN, those that request.returned identifies are
+// enough. Fails if RETURN repeats values so often that they exceed 512 MB.
+Result<Content> ContentOfHash(const Request& request, const Hit& hit,
+                              std::span<const keyspace::HashField> fields);
+// Fails if the paths of RETURN are too expensive.
+Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document);
+
+}  // namespace kiwi::search

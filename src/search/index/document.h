@@ -1,0 +1,41 @@
+// Copies the indexed values out of a key, so that they can be analysed without a lock.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "keyspace/object.h"
+#include "search/language/schema.h"
+
+namespace kiwi::search {
+
+// A document with more bytes in its key and its indexed values is not indexed.
+inline constexpr size_t kIndexedBytesMax = size_t{8} << 20;
+
+struct Document {
+  size_t memory_bytes() const { return sizeof(Document) + key.size() + values.size(); }
+  // Visits the values in the order of the schema. A number is a double, a location two doubles, and
+  // a vector its floats.
+  void ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const;
+
+  std::string key;
+  uint16_t slot = 0;
+  // The time from which this copy is out of date, because the key or one of its fields expires.
+  int64_t due_ms = keyspace::kNoExpiry;
+  std::string values;  // Encoded.
+};
+
+// Returns true if the object has the type and a prefix of the index.
+bool IsCovered(const Schema& schema, const keyspace::Object& object);
+
+// Requires IsCovered and the key's stripe lock. Leaves out the fields of a hash that have expired
+// at `now_ms`, but does not check whether the key has. Takes a few milliseconds at most. Fails,
+// with the text for FT.INFO, if a value does not suit its field or the document is too expensive.
+// No later step can fail because of a document.
+Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object, int64_t now_ms);
+
+}  // namespace kiwi::search

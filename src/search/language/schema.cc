@@ -1,0 +1,1 @@
+#include "search/language/schema.h"

@@ -1,0 +1,87 @@
+// The definition of an index: the arguments of FT.CREATE that follow the index's name.
+//
+// In all of search/language and search/index, the message of a Status is the complete error reply
+// for a client, and any thread may call any function.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "keyspace/json/path.h"
+
+namespace kiwi::search {
+
+// These limits decide the result of FT.CREATE, so they are no options.
+inline constexpr size_t kFieldsMax = 256;
+inline constexpr size_t kDimensionsMax = 32'768;
+inline constexpr size_t kDefinitionBytesMax = size_t{256} << 10;
+
+enum class FieldType : uint8_t { kTag, kNumeric, kGeo, kText, kVector };
+enum class Metric : uint8_t { kL2, kInnerProduct, kCosine };
+
+// These return the keyword of FT.CREATE, such as "TAG" or "COSINE".
+std::string_view NameOf(FieldType type);
+std::string_view NameOf(Metric metric);
+
+struct VectorOptions {
+  bool hnsw = false;  // Otherwise FLAT.
+  uint32_t dimensions = 0;
+  Metric metric = Metric::kL2;
+  uint32_t m = 16;
+  uint32_t ef_construction = 200;
+  uint32_t ef_runtime = 10;
+  double epsilon = 0.01;
+};
+
+struct Field {
+  std::string identifier;          // The field of a hash, or the text of `path`.
+  std::string name;                // The name in queries, which is the identifier without AS.
+  std::optional<json::Path> path;  // Set for ON JSON.
+  FieldType type = FieldType::kTag;
+
+  bool sortable = false;
+  bool unnormalized = false;  // UNF
+  bool no_index = false;
+  bool index_empty = false;
+  bool index_missing = false;
+  bool with_suffix_trie = false;  // Only reported, because suffix queries work on every field.
+
+  char separator = ',';  // For TAG. The default of ON JSON is 0, which means none.
+  bool case_sensitive = false;
+  double weight = 1;  // For TEXT.
+  bool no_stem = false;
+  VectorOptions vector;
+};
+
+struct Schema {
+  // Returns true if `key` has one of the prefixes.
+  bool Covers(std::string_view key) const;
+  // Returns the position in `fields` of the field with this name.
+  std::optional<size_t> Find(std::string_view name) const;
+  // `word` must be in lower case.
+  bool IsStopword(std::string_view word) const;
+
+  bool on_json = false;
+  std::vector<std::string> prefixes;  // Never empty. Without PREFIX it holds "".
+  std::string language = "english";
+  double score = 1;
+  std::optional<std::vector<std::string>> stopwords;  // Sorted. Unset for the default list.
+  std::vector<Field> fields;
+};
+
+// Parses the arguments of FT.CREATE after the name. The verdict and the schema depend only on the
+// arguments, and the time is linear in at most kDefinitionBytesMax, so apply may call this.
+Result<std::shared_ptr<const Schema>> ParseSchema(std::span<const std::string_view> args);
+
+// Returns canonical arguments, from which ParseSchema makes an equal schema. They are the stored
+// form of a definition, so later releases must keep accepting them.
+std::vector<std::string> PrintSchema(const Schema& schema);
+
+}  // namespace kiwi::search
