@@ -16,6 +16,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
@@ -57,12 +58,22 @@ struct SharedSetting {
   bool operator==(const SharedSetting&) const = default;
 };
 
+struct SharedIndex {
+  std::string record;  // The name of the record.
+  std::string definition;
+
+  bool Valid() const { return record.starts_with(kIndexRecords); }
+  static auto Fields(auto& i) { return std::tie(i.record, i.definition); }
+  bool operator==(const SharedIndex&) const = default;
+};
+
 struct SharedState {
   std::vector<SharedUser> users;       // Sorted by name.
   std::vector<std::string> libraries;  // Source texts.
   std::vector<SharedSetting> settings;
+  std::vector<SharedIndex> indexes;
 
-  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings); }
+  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.indexes); }
   bool operator==(const SharedState&) const = default;
 };
 
@@ -106,6 +117,14 @@ const SharedUser* FindSharedUser(const std::vector<SharedUser>& users, const std
   return user != users.end() && user->name == name ? &*user : nullptr;
 }
 
+std::vector<SharedIndex> CaptureIndexes(const Records& records) {
+  std::vector<SharedIndex> indexes;
+  records.ForEach(kIndexRecords, [&](std::string_view record, const Records::Text& text) {
+    indexes.push_back({std::string(record), *text});
+  });
+  return indexes;
+}
+
 SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   SharedState state;
   state.users = CaptureUsers(keyspace.records());
@@ -113,6 +132,7 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
     state.libraries.push_back(library->text);
   for (const keyspace::Setting& setting : keyspace::kSettings)
     state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
+  state.indexes = CaptureIndexes(keyspace.records());
   return state;
 }
 
@@ -165,11 +185,27 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
   return keyspace.ChangeSettings(wanted);
 }
 
+// Leaves unchanged definitions untouched, so that their indexes are not built again. Does nothing
+// in a shard that may have nodes of version 0.9, because those skip the definitions.
+void InstallIndexes(Context& ctx, const std::vector<SharedIndex>& indexes) {
+  if (ctx.db.access().feature_level < keyspace::kSearchLevel) return;
+  Records& records = ctx.keyspace.records();
+  for (const SharedIndex& present : CaptureIndexes(records)) {
+    if (std::ranges::find(indexes, present) == indexes.end()) records.Remove(present.record);
+  }
+  for (const SharedIndex& index : indexes) {
+    if (records.Find(index.record) == nullptr) records.Set(index.record, index.definition);
+  }
+}
+
 void SharedCopy(Context& ctx) {
   Records& records = ctx.keyspace.records();
   uint64_t version = 0;
   const std::optional<SharedState> state = kiwi::Decode<SharedState>(ctx.args[2]);
   if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
+  // A shard that got this version before its upgrade has skipped the definitions.
+  if (version == SharedVersion(records) && CountIndexes(records) == 0)
+    InstallIndexes(ctx, state->indexes);
   if (version <= SharedVersion(records)) return ctx.reply.Ok();
 
   // Compile the libraries and install the settings first, because only these steps can fail.
@@ -179,6 +215,7 @@ void SharedCopy(Context& ctx) {
       libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
   if (status.ok()) {
     ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
+    InstallIndexes(ctx, state->indexes);
     InstallUsers(records, state->users, version);
   }
   ReplyShardStatus(ctx.reply, status);
@@ -199,9 +236,9 @@ Status KeepUsers(Records& records, Args args) {
 
 // --- changes by clients ---
 
-// Runs kChange, the handler of an internal write that changes ACL users, functions or settings. In
-// a sharded cluster, only the first shard accepts the write, and it increments the shared state's
-// version if anything has changed. The caller must hold every stripe's lock.
+// Runs kChange, the handler of an internal write that changes the shared state. In a sharded
+// cluster, only the first shard accepts the write, and it increments the shared state's version if
+// anything has changed. The caller must hold every stripe's lock.
 template <Handler kChange>
 void Shared(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
@@ -247,6 +284,18 @@ void ChangeSettings(Context& ctx) {
   ctx.reply.Ok();
 }
 
+void ChangeIndexes(Context& ctx) {
+  Records& records = ctx.keyspace.records();
+  const std::string record = std::string(kIndexRecords).append(ctx.args[1]);
+  if (ctx.args.size() == 2)
+    return records.Remove(record) ? ctx.reply.Ok() : ctx.reply.Error("Unknown index name");
+  if (records.Find(record) != nullptr) return ctx.reply.Error("Index already exists");
+  if (CountIndexes(records) >= kIndexesMax)
+    return ctx.reply.Error("ERR there may be at most " + std::to_string(kIndexesMax) + " indexes");
+  records.Set(record, std::string(ctx.args[2]));
+  ctx.reply.Ok();
+}
+
 void FirstConfig(Context& ctx) {
   if (ctx.args.size() == 2) {
     if (const auto configured = DecodeSettings(ctx.args[1]))
@@ -283,6 +332,9 @@ constexpr CommandSpec kSharedStateCommands[] = {
          {"", "7.0.0", "O(N) where N is the number of functions",
           "Changes the libraries of a sharded cluster."},
          {.group = Group::kScripting, .effect = effects::Functions}),
+    Spec(kIndexCommand, Shared<ChangeIndexes>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of indexes", "Creates or drops a search index."},
+         {.feature_level = keyspace::kSearchLevel}),
     Spec(kSharedCopyCommand, SharedCopy, 3, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of all users and libraries",
           "Gives a shard the users, functions and settings of the first shard."},
@@ -316,6 +368,12 @@ std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string sta
   return {std::string(kSharedCopyCommand), std::to_string(version), std::move(state)};
 }
 
+size_t CountIndexes(const Records& records) {
+  size_t count = 0;
+  records.ForEach(kIndexRecords, [&count](std::string_view, const Records::Text&) { ++count; });
+  return count;
+}
+
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted) {
   std::vector<std::string> args = {std::string(kFirstConfigCommand)};
   for (const auto& [name, value] : NonDefaultSettings(wanted))
@@ -347,9 +405,9 @@ std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records
 }
 
 bool IsSharedChange(const std::vector<std::string>& args) {
-  static constexpr std::string_view kChanges[] = {acl::kSetUserCommand, acl::kDeleteUsersCommand,
-                                                  acl::kReplaceUsersCommand, kConfigCommand,
-                                                  kFunctionCommand};
+  static constexpr std::string_view kChanges[] = {
+      acl::kSetUserCommand, acl::kDeleteUsersCommand, acl::kReplaceUsersCommand,
+      kConfigCommand,       kFunctionCommand,         kIndexCommand};
   return !args.empty() && std::ranges::count(kChanges, std::string_view(args[0])) != 0 &&
          CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
 }

@@ -1,5 +1,6 @@
-// The internal writes that change ACL users, function libraries and the replicated settings. In a
-// sharded cluster these three are the shared state, which must be equal on all shards.
+// The internal writes that change ACL users, function libraries, the replicated settings and the
+// definitions of search indexes. In a sharded cluster these are the shared state, which must be
+// equal on all shards.
 //
 // Only the first shard accepts changes, and it raises the state's version with each one. Every
 // other shard receives the whole state through its own log (kSharedCopyCommand), and ignores a copy
@@ -7,6 +8,7 @@
 // cluster/shards/shared/README.md traces a change.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -40,11 +42,20 @@ inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 // first shard. It is 0 on a shard that has no copy yet, and in an unsharded cluster. The caller
 // must hold at least one stripe lock.
 uint64_t SharedVersion(const keyspace::Records& records);
-// Encodes the ACL users, functions and settings as the <state> argument of kSharedCopyCommand. The
-// caller must hold at least one stripe lock.
+// Encodes the shared state as the <state> argument of kSharedCopyCommand. The caller must hold at
+// least one stripe lock.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state);
+
+// The name prefix of the records that define search indexes. Only src/search interprets their text.
+inline constexpr std::string_view kIndexRecords = "index:";
+// `_index name definition` creates a search index, and `_index name` drops one. The replies are
+// those of FT.CREATE and FT.DROPINDEX.
+inline constexpr std::string_view kIndexCommand = "_index";
+inline constexpr size_t kIndexesMax = 1000;
+// The caller must hold at least one stripe lock.
+size_t CountIndexes(const keyspace::Records& records);
 
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";

@@ -16,6 +16,8 @@ inline constexpr uint64_t kStreamFixesLevel = 2;
 inline constexpr uint64_t kImportModeLevel = 2;
 // JSON documents can be stored (docs/decisions/099-json.md).
 inline constexpr uint64_t kJsonLevel = 2;
-inline constexpr uint64_t kNewestFeatureLevel = kJsonLevel;
+// Search indexes can be defined.
+inline constexpr uint64_t kSearchLevel = 2;
+inline constexpr uint64_t kNewestFeatureLevel = kSearchLevel;
 
 }  // namespace kiwi::keyspace

@@ -30,12 +30,14 @@
 
 namespace kiwi::shards {
 
-// An encoded copy of the ACL users, functions and settings. Version 0 means that there is no copy.
+// An encoded copy of the shared state (commands/shared_state.h). Version 0 means that there is no
+// copy.
 struct SharedCopy {
   uint64_t version = 0;
-  std::string state;
+  std::string state = {};
+  bool has_indexes = false;  // True if the state defines a search index.
 
-  static auto Fields(auto& c) { return std::tie(c.version, c.state); }
+  static auto Fields(auto& c) { return std::tie(c.version, c.state, c.has_indexes); }
 };
 
 struct GenerationStart {

@@ -140,7 +140,7 @@ void Bus::Try(const Address& to, ShardId shard, Method method,
                .head = Encode(RequestHead{method, own, shard, GenerationOf(shard, self_),
                                           ListedAddress(self_)}),
                .body = std::move(request),
-               .bulk = method == Method::kMigrationChunk,
+               .bulk = method == Method::kMigrationChunk || method == Method::kSearch,
                .timeout_ms = timeout_ms},
               std::move(on_reply));
 }

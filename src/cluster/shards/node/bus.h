@@ -111,6 +111,8 @@ enum class Method : uint8_t {
   kSlotSizes = 32,
   kSpareState = 33,  // The only method that an uninitialized node serves.
   kScore = 34,
+  // search/shards uses 40. It is sent as bulk traffic, because its replies may be large.
+  kSearch = 40,
 };
 
 struct RequestHead;

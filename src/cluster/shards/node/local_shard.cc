@@ -160,7 +160,7 @@ SharedCopy LocalShard::ReadShared() const {
       !acl::UsersAreSettled(keyspace->records())) {
     return {};
   }
-  return {version, commands::EncodeSharedState(*keyspace)};
+  return {version, commands::EncodeSharedState(*keyspace), store->has_indexes()};
 }
 
 Status LocalShard::SyncChanges() const {

@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "commands/core/server_view.h"
 #include "commands/shared_state.h"
+#include "keyspace/feature_level.h"
 #include "net/resp/reply_writer.h"
 #include "raft/node/node.h"
 #include "request/errors.h"
@@ -191,12 +192,19 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
 // are outdated.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
-  const auto done = [this, reply](const Status& status) {
-    status.ok() ? reply(Encode(local_.store->users_version())) : reply(status);
+  if (!copy.ok()) return reply(copy.status());
+  // A shard skips the search indexes of a copy until its nodes are upgraded. It then reports an
+  // older version, so that it gets the copy again.
+  const auto version = [this, has_indexes = copy->has_indexes] {
+    const uint64_t applied = local_.store->users_version();
+    const bool skipped = has_indexes && !local_.store->has_indexes() &&
+                         local_.node->feature_level() >= keyspace::kSearchLevel;
+    return skipped && applied != 0 ? applied - 1 : applied;
   };
-  if (!copy.ok()) return done(copy.status());
-  if (!local_.serves() || copy->version <= local_.store->users_version())
-    return done(local_.CheckServes());
+  const auto done = [version, reply](const Status& status) {
+    status.ok() ? reply(Encode(version())) : reply(status);
+  };
+  if (!local_.serves() || copy->version <= version()) return done(local_.CheckServes());
   local_.store->Propose(commands::MakeSharedCopyCommand(copy->version, copy->state), done);
 }
 
@@ -232,7 +240,7 @@ bool Distributor::RenewSnapshot() {
   if (snapshot_.version == local_.store->users_version()) return true;
   const SharedCopy copy = local_.ReadShared();
   if (copy.version == 0 || !local_.waiter->AwaitSynced(kSyncTimeoutMs).ok()) return false;
-  snapshot_ = {copy.version, Encode(copy)};
+  snapshot_ = {copy.version, Encode(copy), Encode(SharedCopy{.has_indexes = copy.has_indexes})};
   MutexLock lock(mu_);
   state_bytes_ = copy.state.size();
   return true;
@@ -249,7 +257,7 @@ void Distributor::Visit(ShardId shard) {
     if (peer.calling || (!sends && local_.clock->MonotonicNs() < peer.next_call_ns)) return;
     peer.calling = true;
   }
-  const std::string request = sends ? snapshot_.request : Encode(SharedCopy());
+  const std::string request = sends ? snapshot_.request : snapshot_.poll;
   const int64_t timeout_ms =
       sends ? kCopyTimeoutMs + std::ssize(request) / kCopyBytesPerMs : kStampTimeoutMs;
   local_.router->CallLeader(shard, Method::kSharedCopy, request, timeout_ms,

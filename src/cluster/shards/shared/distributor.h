@@ -62,6 +62,7 @@ class Distributor {
   struct Snapshot {
     uint64_t version = 0;
     std::string request;
+    std::string poll;  // The request that only asks for a shard's version.
   };
 
   void OnChange(const std::string& request, const Bus::Reply& reply);
