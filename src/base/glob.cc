@@ -104,4 +104,15 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
   return p == pattern.size();
 }
 
+bool GlobMatchesPrefix(std::string_view pattern, std::string_view prefix) {
+  // Go by elements, because a star that is escaped or inside a class is no wildcard.
+  std::string_view last;
+  for (std::string_view rest = pattern; !rest.empty(); rest.remove_prefix(last.size())) {
+    size_t used = 1;
+    if (rest[0] != '*') ElementMatches(rest, 0, /*ignore_case=*/false, &used);
+    last = rest.substr(0, used);
+  }
+  return last == "*" && GlobMatch(pattern, prefix);
+}
+
 }  // namespace kiwi

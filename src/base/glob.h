@@ -20,6 +20,10 @@ namespace kiwi {
 bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case = false,
                size_t* excess = nullptr);
 
+// Returns true if the pattern ends with a star and matches `prefix`, so that it matches every text
+// that begins with `prefix`.
+bool GlobMatchesPrefix(std::string_view pattern, std::string_view prefix);
+
 // Returns true if the pattern matches everything ("*"), so that callers can skip matching.
 inline bool GlobMatchesAll(std::string_view pattern) {
   return !pattern.empty() && pattern.find_first_not_of('*') == std::string_view::npos;

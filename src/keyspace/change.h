@@ -158,6 +158,21 @@ class SlotWatch {
   std::atomic<Listener*> listener_{nullptr};
 };
 
+// Tells the search indexes which documents they must read again. A document is a hash or a JSON
+// value in database 0, in any slot, hidden or not. Only the applier calls the methods.
+class DocumentListener {
+ public:
+  virtual ~DocumentListener() = default;
+  // The key is or was a document, and has changed or been removed. Its stripe is held exclusively.
+  virtual void OnDocumentChanged(uint16_t slot, std::string_view key) = 0;
+  // Any key of database 0 may have changed. All stripes are held exclusively.
+  virtual void OnDocumentsReplaced() = 0;
+  // Returns true if the applier should call GiveWay after each record.
+  virtual bool FallsBehind() const = 0;
+  // Waits a short time for the indexes to catch up. The caller must hold no stripe lock.
+  virtual void GiveWay() = 0;
+};
+
 // Returns true if a Db::Scan that has returned `cursor` is already past the position of `key` in
 // scan order.
 bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key);

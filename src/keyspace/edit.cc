@@ -19,6 +19,13 @@ bool IsHiddenSlot(const Keyspace::Impl& impl, uint16_t slot) {
   return impl.slots.sharded() && impl.slots.hides(slot);
 }
 
+bool IsDocumentType(std::optional<Type> type) { return type == Type::kHash || type == Type::kJson; }
+
+// Returns null unless a search index may cover keys of the database.
+DocumentListener* DocumentListenerOf(const Keyspace::Impl& impl, int db) {
+  return db == 0 ? impl.documents.load(std::memory_order_relaxed) : nullptr;
+}
+
 }  // namespace
 
 Edit::Edit(Db& db, std::string_view key)
@@ -49,6 +56,9 @@ void Edit::RemoveExpired(int64_t now_ms) {
     impl_.expired_fields += object_->body()->size();
   }
   Object* const expired = TakeOut();
+  if (auto* const documents = DocumentListenerOf(impl_, db_index_)) {
+    if (IsDocumentType(expired->type())) documents->OnDocumentChanged(slot_, key_);
+  }
   if (auto* const watch = impl_.slot_watch.listener()) watch->OnKeyChanged(slot_, key_);
   if (impl_.listener != nullptr && !IsHiddenSlot(impl_, slot_)) {
     by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
@@ -79,6 +89,10 @@ void Edit::RaiseChange() {
     object_->NoteAccess(access());
   if (auto* const watch = impl_.slot_watch.listener()) [[unlikely]]
     watch->OnKeyChanged(slot_, key_);
+  if (auto* const documents = DocumentListenerOf(impl_, db_index_)) {
+    if (IsDocumentType(old_type_) || (object_ != nullptr && IsDocumentType(object_->type())))
+      documents->OnDocumentChanged(slot_, key_);
+  }
   // Do not report changes in a hidden slot. WATCH stays correct, because Db::ChangedSince treats a
   // slot's migration as a change to all its keys.
   if (IsHiddenSlot(impl_, slot_)) [[unlikely]]

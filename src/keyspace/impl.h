@@ -105,6 +105,7 @@ struct Keyspace::Impl {
   DbStripe::Shared SharedWith(int stripe_index);
   void RaiseDatabaseChange(int db) {
     if (listener != nullptr) listener->OnDatabaseChanged(db);
+    if (db == 0 && documents != nullptr) documents.load()->OnDocumentsReplaced();
   }
   // Frees an object that has been removed from the keyspace, and releases its body.
   void FreeObject(Object* object);
@@ -120,6 +121,8 @@ struct Keyspace::Impl {
   Uploads uploads{*this};
   CheckpointHook checkpoint;
   ChangeListener* listener = nullptr;  // set before the first command
+  std::atomic<DocumentListener*> documents{nullptr};
+  std::atomic<uint64_t> index_bytes{0};
   std::atomic<bool> commands_followed{false};
   std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};

@@ -173,6 +173,10 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
 SlotStates& Keyspace::slots() { return impl_->slots; }
 const SlotStates& Keyspace::slots() const { return impl_->slots; }
 SlotWatch& Keyspace::slot_watch() { return impl_->slot_watch; }
+DocumentListener* Keyspace::document_listener() const {
+  return impl_->documents.load(std::memory_order_relaxed);
+}
+void Keyspace::set_document_listener(DocumentListener* listener) { impl_->documents = listener; }
 Records& Keyspace::records() { return impl_->records; }
 const Records& Keyspace::records() const { return impl_->records; }
 Uploads& Keyspace::uploads() { return impl_->uploads; }
@@ -307,6 +311,9 @@ uint64_t Keyspace::memory_bytes() const {
     bytes += stripe.bytes.load(std::memory_order_relaxed);
   return static_cast<uint64_t>(std::max<int64_t>(bytes, 0));
 }
+
+uint64_t Keyspace::charged_bytes() const { return memory_bytes() + impl_->index_bytes; }
+void Keyspace::set_index_bytes(uint64_t bytes) { impl_->index_bytes = bytes; }
 
 size_t Keyspace::pending_frees() const { return impl_->lazy_free.pending(); }
 uint64_t Keyspace::changes() const {

@@ -56,14 +56,15 @@ class StripeSet {
   uint64_t bits_ = 0;
 };
 
-class DueKeys;         // due_keys.h
-class Records;         // records.h
-class SlotStates;      // slot_states.h
-class SlotWatch;       // change.h
-class Uploads;         // uploads.h
-class WriteChecksum;   // write_checksum.h
-class ChangeListener;  // change.h
-struct Cause;          // change.h
+class DueKeys;           // due_keys.h
+class Records;           // records.h
+class SlotStates;        // slot_states.h
+class SlotWatch;         // change.h
+class Uploads;           // uploads.h
+class WriteChecksum;     // write_checksum.h
+class ChangeListener;    // change.h
+class DocumentListener;  // change.h
+struct Cause;            // change.h
 
 struct MissedKey {
   int db = 0;
@@ -199,6 +200,11 @@ class Keyspace {
   // The hook through which a slot migration observes writes.
   SlotWatch& slot_watch();
 
+  // The listener is null while there is no search index. To change it, hold all stripes
+  // exclusively. It must stay alive as long as entries are applied.
+  DocumentListener* document_listener() const;
+  void set_document_listener(DocumentListener* listener);
+
   // Large arguments that come through the log in pieces.
   Uploads& uploads();
 
@@ -253,8 +259,11 @@ class Keyspace {
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit) const;
 
-  // Returns the memory of all objects and tables, as counted for maxmemory and INFO. Thread-safe.
+  // Returns the memory of all objects and tables. Thread-safe.
   uint64_t memory_bytes() const;
+  // Returns the memory that counts for maxmemory, which includes the search indexes. Thread-safe.
+  uint64_t charged_bytes() const;
+  void set_index_bytes(uint64_t bytes);
   // Returns the number of key changes since the process started. A command counts each of its keys
   // once. Thread-safe.
   uint64_t changes() const;

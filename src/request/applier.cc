@@ -16,6 +16,7 @@
 #include "commands/shared_state.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
+#include "keyspace/change.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/feature_level.h"
 #include "keyspace/prefetch.h"
@@ -542,7 +543,15 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
 void Applier::EndRecord(Batch* cause) {
   keyspace_->TellRecordApplied();
   ServeBlocked(cause);
-  if (may_block_ == MayBlock::kYes) checkpointer_->GiveWay();
+  if (may_block_ == MayBlock::kNo) return;
+  checkpointer_->GiveWay();
+  keyspace::DocumentListener* const indexes = keyspace_->document_listener();
+  if (indexes != nullptr && indexes->FallsBehind()) indexes->GiveWay();
+}
+
+bool Applier::IndexesFallBehind() const {
+  const keyspace::DocumentListener* const indexes = keyspace_->document_listener();
+  return indexes != nullptr && indexes->FallsBehind();
 }
 
 void Applier::ServeBlocked(Batch* cause) {

@@ -161,8 +161,12 @@ class Applier final : public raft::StateMachine {
   // Returns the error reply if the transaction is banned (bans.h), or else an empty string.
   std::string RefuseBanned(const Request& exec) const;
   // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
-  // fallen behind, so the next change of a key may have to write checkpoint data first.
-  bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
+  // fallen behind, so the next change of a key may have to write checkpoint data first, or the
+  // search indexes have, so the next record may have to wait for them.
+  bool MustLeave() const {
+    return may_block_ == MayBlock::kNo && (checkpointer_->FallsBehind() || IndexesFallBehind());
+  }
+  bool IndexesFallBehind() const;
   // Returns the command table entry for a logged write. Returns null if the write is invalid, in
   // which case all nodes skip it.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;

@@ -33,7 +33,8 @@ void Requests::Add(const commands::Command* command, size_t first_arg, scheduler
     const bool on_keyspace = IsOnKeyspace(*command);
     slow_ = slow_ || !(fast || IsBegunByLoop(*command, args));
     on_keyspace_ = on_keyspace_ || on_keyspace;
-    own_pace_ = own_pace_ || (!fast && !on_keyspace) || command->Is(commands::kBlocking);
+    own_pace_ = own_pace_ || (!fast && !on_keyspace) || command->Is(commands::kBlocking) ||
+                command->spec->detached;
   }
   items_.push_back({.command = command,
                     .first_arg = static_cast<uint32_t>(first_arg),
@@ -91,6 +92,7 @@ void Batch::Reset() {
   wait = {};
   large_args.reset();
   lookup.reset();
+  detached.reset();
   ClearBounded(&outcome.replies);
   outcome.shared.Clear();
   outcome.times = {};

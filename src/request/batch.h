@@ -62,6 +62,7 @@
 //                SlotWaits             the end of a slot's handover
 //                PeerCalls             other nodes' answers to a lookup, as for EVALSHA
 //                Upload                its large arguments to be logged
+//                a DetachedCall        whatever its handler has named, as in FT.SEARCH
 //   PROPOSED   the Raft node         None. If the proposal fails, OnFailed runs on any thread.
 //   APPLYING   the applier           The holder of the apply lock, which may change midway.
 //   HELD       Pass::held_reply      None. The last woken client to finish releases the batch.
@@ -112,6 +113,7 @@
 //                          except that `awaited_replicas` ends with its WAIT.
 //   wait                   From BlockingController::AwaitKeys until its request is answered.
 //   lookup                 From PeerLookups::Ask until its request runs again.
+//   detached               From the first run of a detached call until its request is answered.
 //   large_args             From BeginUpload until its request is answered.
 //   outcome                Filled in RUNNING and APPLYING or by OnFailed, and sent in IDLE.
 //                          While `deferred` is pending, a trip only writes more of that reply.
@@ -122,6 +124,7 @@
 #include <cstdint>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -135,6 +138,7 @@
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/detached.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
@@ -340,6 +344,7 @@ enum class Step : uint8_t {
   kAwaitSlots,    // The slot states must change first.
   kMoveToWorker,  // The request needs a thread that may block.
   kUpload,        // The request's large arguments must be logged first.
+  kSuspend,       // The handler of a detached call has asked to wait.
   kBlocked,       // The client waits, and another thread may own the batch already.
 };
 
@@ -460,7 +465,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // The large arguments of the request at `large_request`, or null.
   std::shared_ptr<LargeArgs> large_args;
   size_t large_request = 0;
-  std::shared_ptr<peers::Call> lookup;  // The latest call of PeerLookups, or null.
+  std::shared_ptr<peers::Call> lookup;             // The latest call of PeerLookups, or null.
+  std::optional<commands::DetachedCall> detached;  // Set while the next request runs detached.
   PassOutcome outcome;
 
   // Empties the batch. The session calls this before it parses the next requests.

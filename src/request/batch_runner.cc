@@ -181,6 +181,9 @@ void BatchRunner::RunPass(Batch& batch) {
     if (step == Step::kAwaitSlots) return path_.slot_waits.Add(batch);
     if (step == Step::kUpload)
       return Upload::Begin(path_.node, path_.memory.budget(), path_.dispatcher, batch);
+    if (step == Step::kSuspend)
+      return std::exchange(batch.detached->suspend, nullptr)(
+          [&batch, &dispatcher = path_.dispatcher] { dispatcher.Resume(batch); });
     if (step == Step::kMoveToWorker) return path_.dispatcher.Resume(batch);
     if (step == Step::kAwaitRead) {
       if (batch.trace_id != nullptr)
@@ -234,7 +237,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
     return Step::kEndPass;
   }
   if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
-      command.Is(commands::Special::kMigrate)) {
+      command.Is(commands::Special::kMigrate) || command.spec->detached) {
     if (const auto step = path_.admission.AdmitRead(batch, request)) return *step;
   }
   if (command.Is(commands::kBlocking)) {
@@ -249,6 +252,12 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
   if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
+  if (command.spec->detached) [[unlikely]] {
+    if (CurrentLoop() != nullptr || batch.has_pending_writes()) return batch.MoveToWorker();
+    if (!batch.detached)
+      batch.detached = commands::DetachedCall{.since_ns = SystemClock().MonotonicNs()};
+    return ExecuteLocally(batch, request);
+  }
   if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
     return CurrentLoop() != nullptr ? batch.MoveToWorker() : ExecuteLocally(batch, request);
   if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
@@ -349,6 +358,7 @@ bool BatchRunner::IsSharded() const {
 
 void BatchRunner::Advance(Batch& batch) {
   if (batch.next_blocks() || batch.pass.awaited_replicas) path_.blocking.EndWait(batch);
+  batch.detached.reset();
   ++batch.pass.next;
 }
 

@@ -609,7 +609,8 @@ WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
 bool MayUseAwaitedTypes(const Command& command) {
   const Group group = command.spec->group;
   return group != Group::kString && group != Group::kSet && group != Group::kHash &&
-         group != Group::kHyperloglog && group != Group::kBitmap && group != Group::kJson;
+         group != Group::kHyperloglog && group != Group::kBitmap && group != Group::kJson &&
+         group != Group::kSearch;
 }
 
 // Returns true for LPUSH, ZADD and similar commands.

@@ -34,12 +34,14 @@ inline bool ScansKeyspace(const commands::Command& command) {
 // does only the cheap part: it logs a write, checks whether the client must block, or runs the call
 // if its values are small (NamesSmallValues). Anything else moves to a worker. Starting on the loop
 // makes nearly all writes and blocking commands of different clients take effect in order of
-// arrival. Scripts and MIGRATE are excluded because they do more work up front.
+// arrival. Scripts, MIGRATE and detached calls are excluded because they do more work up front.
 inline bool IsBegunByLoop(const commands::Command& command, commands::Args args) {
   if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
     return false;
   if (command.Is(commands::kBlocking) && command.spec->blocking->timeout_ms(args)) return true;
-  if (command.Is(commands::kScript) || command.Is(commands::Special::kMigrate)) return false;
+  if (command.Is(commands::kScript) || command.Is(commands::Special::kMigrate) ||
+      command.spec->detached)
+    return false;
   return command.Is(commands::kWrite) ||
          (command.Is(commands::kReadOnly) && !command.Is(commands::kAllStripes));
 }

@@ -48,7 +48,7 @@ uint64_t MemoryBudget::Missing(uint64_t limit, uint64_t bytes) const {
 uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t taken) const {
   const uint64_t own = bytes <= kSmallWriteBytes ? 0 : bytes;
   if (own > limit) return UINT64_MAX;
-  const uint64_t used = keyspace_->memory_bytes() + taken + own;
+  const uint64_t used = keyspace_->charged_bytes() + taken + own;
   const uint64_t allowed = limit + freeing_.load(std::memory_order_relaxed);
   return used > allowed ? used - allowed : 0;
 }
@@ -59,7 +59,7 @@ uint64_t MemoryBudget::Spare(uint64_t limit) const {
 }
 
 void MemoryBudget::Measure(uint64_t limit) {
-  const uint64_t used = keyspace_->memory_bytes() + taken_.load(std::memory_order_relaxed);
+  const uint64_t used = keyspace_->charged_bytes() + taken_.load(std::memory_order_relaxed);
   const uint64_t free = used < limit ? limit - used : 0;
   spare_.store(static_cast<int64_t>(free / 2), std::memory_order_relaxed);
   spare_limit_.store(limit, std::memory_order_release);
@@ -473,7 +473,7 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
 // The ceiling starts just above the usage at the time maxmemory was set, and never rises.
 bool MemoryLimiter::IsBelowCeiling() {
   const uint64_t limit = limit_bytes();
-  const uint64_t used = keyspace_->memory_bytes();
+  const uint64_t used = keyspace_->charged_bytes();
   const uint64_t ceiling = std::max(used, limit) + limit / 32;
   if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
   return used <= ceiling_bytes_;

@@ -50,6 +50,8 @@ void KeepParts(commands::DeferredReply& deferred, PassOutcome& outcome) {
 }  // namespace
 
 Step ReadPath::Execute(Batch& batch, Request& request) {
+  if (batch.detached) [[unlikely]]
+    return AnswerDetached(batch, request);
   const Call call = Call::Of(batch, request);
   const Command& command = call.command;
   const bool fast = !ScansKeyspace(command) && IsFast(command, call.args);
@@ -119,6 +121,26 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
     if (deferred.refused()) return batch.MoveToWorker();
     if (must_expire) return ExpireFirst(batch, request, due);
   }
+}
+
+Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
+  const Call call = Call::Of(batch, request);
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+  CommandRecorder::Scope scope(recorder_, batch, call, replies);
+  ReplyWriter reply(&replies, request.resp_version);
+  keyspace::DueKeys due = NewDueKeys();
+  Lookups lookups;
+  Attempt(batch.session(), call, Now(&due), &lookups, /*deferred=*/nullptr, reply,
+          /*script=*/nullptr, &*batch.detached);
+  if (batch.detached->suspend) return Step::kSuspend;
+  if (MustExpireFirst(batch, request, due)) {
+    replies.resize(begin);
+    return ExpireFirst(batch, request, due);
+  }
+  scope.Finish();
+  batch.MarkAnswered(request, begin);
+  return Step::kDone;
 }
 
 std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
@@ -249,7 +271,7 @@ void ReadPath::Run(Batch& batch, const Call& call, const AccessContext& access,
 
 void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext access,
                        Lookups* lookups, commands::DeferredReply* deferred, ReplyWriter& reply,
-                       commands::ScriptRun* script) {
+                       commands::ScriptRun* script, commands::DetachedCall* detached) {
   access.notes_access = session.Touches(call.command);
   access.lookups = &lookups->counts;
   access.hashed_key = call.key;
@@ -262,7 +284,8 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                .session = &session,
                .server = server_,
                .deferred = deferred,
-               .script = script},
+               .script = script,
+               .detached = detached},
               reply);
   // Check the permission again after subscribing. An ACL change disconnects subscribers that lose
   // access, but it misses a client that had passed admission and not yet subscribed.

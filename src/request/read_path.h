@@ -59,7 +59,7 @@ class ReadPath {
   // first, and calls Report only if it keeps the reply.
   void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
                Lookups* lookups, commands::DeferredReply* deferred, resp::ReplyWriter& reply,
-               commands::ScriptRun* script = nullptr);
+               commands::ScriptRun* script = nullptr, commands::DetachedCall* detached = nullptr);
   void Report(const Lookups& lookups);
   // Appends deferred parts until `replies` holds `bytes_max` bytes. Returns false if the read must
   // be repeated.
@@ -97,6 +97,7 @@ class ReadPath {
 
  private:
   Step AnswerRead(Batch& batch, Request& request);
+  Step AnswerDetached(Batch& batch, Request& request);
   bool MayEnlarge(const commands::Command& command, commands::Args args, int db) const;
   bool MayAttach(Batch& batch, const Call& call) const;
   bool IsShort(Batch& batch, const Request& request) const;

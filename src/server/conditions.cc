@@ -203,7 +203,7 @@ std::string ServerConditions::DescribeStalledThreads() {
 std::string ServerConditions::DescribeMemory() const {
   const uint64_t limit = parts_.path.memory.limit_bytes();
   if (limit == 0) return {};
-  const uint64_t used = parts_.engine->keyspace().memory_bytes();
+  const uint64_t used = parts_.engine->keyspace().charged_bytes();
   const bool evicts = parts_.path.memory.evictor().enabled() &&
                       parts_.clock->MonotonicNs() >= eviction_fails_until_ns_;
   if (used < limit / 10 * 9 || evicts) return {};

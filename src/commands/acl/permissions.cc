@@ -297,21 +297,25 @@ std::string AclPermissions::CheckOptions(const commands::Command& command, comma
   if (const auto inner = commands::FindInnerCall(command, args))
     return CheckOptions(inner->command, inner->args, db);
   const std::string_view option = commands::OptionThatReadsAnyKey(command, args);
-  if (option.empty() || AllowsReadingAllKeys(command, args, db)) return {};
+  if (option.empty()) return {};
+  const std::string any_key[] = {""};
+  if (AllowsPrefixes(command, args, db, any_key, commands::kKeyAccess)) return {};
   return "ERR " + std::string(option) + " option of SORT" + std::string(kOptionDenied);
 }
 
-bool AclPermissions::AllowsReadingAllKeys(const commands::Command& command, commands::Args args,
-                                          int64_t db) const {
+bool AclPermissions::AllowsPrefixes(const commands::Command& command, commands::Args args,
+                                    int64_t db, std::span<const std::string> prefixes,
+                                    uint16_t key_flags) const {
+  const uint8_t access = AccessFor(key_flags);
   KeyCache keys;
   int position = 0;
-  return std::any_of(selectors_.begin(), selectors_.end(), [&](const Selector& selector) {
-    const auto& patterns = selector.rules.keys;
-    const bool all = selector.rules.all_keys ||
-                     std::any_of(patterns.begin(), patterns.end(), [](const AclKeyPattern& key) {
-                       return key.pattern == "*" && (key.access & kReadsKeys) != 0;
-                     });
-    return all &&
+  return std::ranges::any_of(selectors_, [&](const Selector& selector) {
+    const auto allowed = [&](const std::string& prefix) {
+      return std::ranges::any_of(selector.rules.keys, [&](const AclKeyPattern& key) {
+        return (key.access & access) == access && GlobMatchesPrefix(key.pattern, prefix);
+      });
+    };
+    return (selector.rules.all_keys || std::ranges::all_of(prefixes, allowed)) &&
            CheckSelector(selector, command, args, db, keys, &position) == DeniedKind::kNothing;
   });
 }

@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -59,6 +60,10 @@ class AclPermissions {
   // Returns true if any selector allows the key. `key_flags` are KeyFlag bits that say what the
   // command does with it.
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
+  // Returns true if a single selector allows both the call and every possible key that begins with
+  // one of `prefixes`.
+  bool AllowsPrefixes(const commands::Command& command, commands::Args args, int64_t db,
+                      std::span<const std::string> prefixes, uint16_t key_flags) const;
   // Returns true if any selector allows the channel. A PSUBSCRIBE pattern (`is_pattern`) must be
   // identical to one of the allowed patterns.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
@@ -99,10 +104,6 @@ class AclPermissions {
   // *position to its index.
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, int64_t db, KeyCache& keys, int* position);
-
-  // Returns true if a single selector allows both the command and reading every key.
-  bool AllowsReadingAllKeys(const commands::Command& command, commands::Args args,
-                            int64_t db) const;
 
   std::vector<Selector> selectors_;
   bool unrestricted_ = false;

@@ -87,6 +87,7 @@ enum class Group : uint8_t {
   kStream,
   kBitmap,
   kJson,
+  kSearch,
   kRaft,
   kInherited,  // The default in a spec. The command table replaces it with the inherited group.
 };
@@ -115,6 +116,7 @@ enum Category : uint32_t {
   kCatTransaction = 1u << 19,
   kCatScripting = 1u << 20,
   kCatJson = 1u << 21,
+  kCatSearch = 1u << 22,
 };
 
 // The positions of the keys among the arguments, as in COMMAND INFO. Position 0 is the command
@@ -166,6 +168,7 @@ using Args = std::span<const std::string_view>;  // args[0] is the command's nam
 class SessionView;    // commands/core/session_view.h
 struct ServerView;    // commands/core/server_view.h
 class DeferredReply;  // commands/core/deferred_reply.h
+struct DetachedCall;  // commands/core/detached.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h
 struct ScriptRun;     // commands/scripting/script_call.h
@@ -184,6 +187,8 @@ struct Context {
   // Set for the writes in a transaction and for all commands in a script, and otherwise null. A
   // read never defers its reply if this is set.
   Budget* budget = nullptr;
+  // Set if the call holds no stripe lock. Only `db.index()` and `db.access().due` are then valid.
+  DetachedCall* detached = nullptr;
 
   // Returns the replicated clock, which is the same on all nodes. Use it for anything that affects
   // the command's behavior.
@@ -356,6 +361,7 @@ struct CommandTraits {
   NoOp no_op = {};                     // For kWrite. If unset, every call goes through the log.
   Special special = Special::kNone;
   bool ends_batch = false;  // The connection's later requests run in a separate batch.
+  bool detached = false;    // The handler runs without locks where it can (detached.h).
   // True if operators need the command during quorum loss (see request/admission.cc).
   bool for_recovery = false;
   Determinism determinism = Determinism::kIfOnKeys;

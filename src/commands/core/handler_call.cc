@@ -60,7 +60,8 @@ Context ContextOf(keyspace::Keyspace& keyspace, keyspace::Db& db, const HandlerC
           .server = call.server,
           .deferred = call.deferred,
           .script = call.script,
-          .budget = call.budget};
+          .budget = call.budget,
+          .detached = call.detached};
 }
 
 // Returns false if the call would use a slot that this shard does not serve. The request path

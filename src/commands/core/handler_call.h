@@ -28,11 +28,12 @@ struct HandlerCall {
   DeferredReply* deferred = nullptr;
   ScriptRun* script = nullptr;
   Budget* budget = nullptr;
+  DetachedCall* detached = nullptr;
 };
 
 // Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses
 // a slot that this shard does not serve. The caller must hold the locks of the command's stripes,
-// in exclusive mode for a write.
+// in exclusive mode for a write, unless the call is detached.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  resp::ReplyWriter& reply);
 

@@ -17,7 +17,8 @@ struct Module {
   Group group;
 };
 
-inline constexpr Module kModules[] = {{"ReJSON", 80000, Group::kJson}};
+inline constexpr Module kModules[] = {{"ReJSON", 80000, Group::kJson},
+                                      {"search", 21020, Group::kSearch}};
 
 inline void ReplyModules(resp::ReplyWriter& reply) {
   reply.Array(std::size(kModules));

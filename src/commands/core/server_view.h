@@ -51,6 +51,10 @@ namespace request {
 struct RequestPath;
 class Stats;
 }  // namespace request
+namespace search {
+class Service;
+class ShardedSearch;
+}  // namespace search
 namespace server {
 struct Components;
 class Faults;
@@ -140,7 +144,9 @@ struct ServerView {
   membership::Services* membership = nullptr;
   backup::Backups* backups = nullptr;
   shards::Sharding* sharding = nullptr;  // Null on a node that cannot be part of a shard.
-  server::Faults* faults = nullptr;      // Null unless fault.enabled was set at startup.
+  search::Service* search = nullptr;
+  search::ShardedSearch* sharded_search = nullptr;  // Null if `sharding` is null.
+  server::Faults* faults = nullptr;                 // Null unless fault.enabled was set at startup.
   server::Components* components = nullptr;
   request::Stats* counters = nullptr;
   metrics::Registry* statistics = nullptr;

@@ -110,6 +110,7 @@ constexpr Named kCategoryNames[] = {
     {kCatTransaction, "transaction"},
     {kCatScripting, "scripting"},
     {kCatJson, "json"},
+    {kCatSearch, "search"},
 };
 
 std::vector<std::string_view> NamesOf(uint32_t bits, std::span<const Named> names) {
@@ -178,6 +179,8 @@ std::string_view GroupName(Group group) {
       return "bitmap";
     case Group::kJson:
       return "json";
+    case Group::kSearch:
+      return "search";
     case Group::kRaft:
       return "raft";
   }

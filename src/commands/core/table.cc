@@ -76,6 +76,7 @@ uint32_t CategoriesOf(Group group) {
                                                         {Group::kStream, kCatStream},
                                                         {Group::kBitmap, kCatBitmap},
                                                         {Group::kJson, kCatJson},
+                                                        {Group::kSearch, kCatSearch},
                                                         {Group::kRaft, kCatAdmin | kCatDangerous}};
   for (const auto& [candidate, categories] : kCategories) {
     if (candidate == group) return categories;

@@ -1,25 +1,44 @@
 // Commands for whole databases: DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
+#include <string>
+#include <vector>
+
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
+#include "commands/shared_state.h"
 #include "commands/types/effects.h"
+#include "keyspace/records.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
 
 void DbSize(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.db.size())); }
 
+// As in Redis, a flush of database 0 drops the search indexes. A shard keeps them, because they
+// belong to all shards.
+void DropIndexes(keyspace::Keyspace& keyspace) {
+  if (keyspace.slots().sharded()) return;
+  std::vector<std::string> names;
+  keyspace.records().ForEach(kIndexRecords, [&](std::string_view name, const auto& /*text*/) {
+    names.emplace_back(name);
+  });
+  for (const std::string& name : names) keyspace.records().Remove(name);
+}
+
 // ASYNC and SYNC mean the same: the database is emptied at the command's position in the log, and
 // its memory is freed in the background.
 void FlushDb(Context& ctx) {
   if (!IsFlushMode(ctx.args, 1)) return ctx.reply.Error(kSyntaxError);
+  if (ctx.db.index() == 0) DropIndexes(ctx.keyspace);
   ctx.db.Clear();
   ctx.reply.Ok();
 }
 
 void FlushAll(Context& ctx) {
   if (!IsFlushMode(ctx.args, 1)) return ctx.reply.Error(kSyntaxError);
+  DropIndexes(ctx.keyspace);
   for (int i = 0; i < ctx.keyspace.databases(); ++i) {
     keyspace::Db(ctx.keyspace, i, ctx.db.access()).Clear();
   }

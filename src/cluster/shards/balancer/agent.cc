@@ -39,7 +39,7 @@ void VitalsMeter::Refresh() {
   vitals.sync_us = MeasureSyncUs();
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
-  vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
+  vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->charged_bytes())};
   // If `evicts` is set, the planner counts all of the node's data as free space. So set it only if
   // at least half of the data is evictable; a few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;

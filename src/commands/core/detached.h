@@ -1,0 +1,30 @@
+// A detached call runs on a worker of the client's node, after the connection's earlier writes and
+// without any stripe lock. It suits commands that work or wait for long, such as FT.SEARCH. The
+// handler locks stripes through ServerView::keyspace, proposes its writes there too, and may
+// suspend the call to wait without a thread.
+//
+// A command asks for this with CommandSpec::detached. Its flags still decide how it is admitted,
+// and how it runs inside a transaction, a script or ONCE, where Context::detached is null.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+
+namespace kiwi::commands {
+
+// Lives from the first run of the handler until the call is answered.
+struct DetachedCall {
+  // Ends a suspension. Any thread may call it, exactly once. It never blocks.
+  using Resume = std::function<void()>;
+
+  int64_t since_ns = 0;  // The monotonic time of the first run.
+  // Whatever the handler keeps between its runs. It may be destroyed on a net loop.
+  std::shared_ptr<void> state = {};
+  // To suspend the call, the handler sets this and returns without a reply. The function is then
+  // called once, and must see to it that its argument is called within a bounded time, and at
+  // shutdown. The request is then admitted again, and the handler runs again.
+  std::function<void(Resume)> suspend = {};
+};
+
+}  // namespace kiwi::commands
