@@ -30,7 +30,7 @@ enum class LogFormat : uint8_t { kText, kJson };
 // One log module per folder of src/. Lines logged from any other file belong to "other".
 inline constexpr auto kLogModules = std::to_array<std::string_view>(
     {"other", "backup", "base", "clients", "cluster", "commands", "config", "ctl", "datadir",
-     "keyspace", "monitoring", "net", "raft", "request", "server", "storage"});
+     "keyspace", "monitoring", "net", "raft", "request", "search", "server", "storage"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Returns the index in kLogModules for a source file.
