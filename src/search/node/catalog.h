@@ -1,0 +1,87 @@
+// The search indexes of this node, which follow the definitions in the keyspace's records.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/records.h"
+#include "search/language/schema.h"
+#include "search/node/index.h"
+
+namespace kiwi::search {
+
+// These convert between a schema and the text of its record (docs/formats.md).
+std::string EncodeDefinition(const Schema& schema);
+Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text);
+
+using Indexes = std::vector<std::shared_ptr<Index>>;
+
+// The class is thread-safe.
+class Catalog {
+ public:
+  // `keyspace` must outlive this object. If a thread crashed while it worked on an index, the file
+  // `crash_path` holds the name of that index. The constructor removes the file.
+  Catalog(keyspace::Keyspace* keyspace, std::string crash_path);
+
+  // --- these require all stripes in exclusive mode, unless no entry is applied yet ---
+  // Makes the index `name` match its record.
+  void Follow(std::string_view name) KIWI_EXCLUDES(mu_);
+  void FollowAll() KIWI_EXCLUDES(mu_);
+
+  // --- these require any stripe ---
+  // Returns null if there is no such index.
+  std::shared_ptr<Index> Find(std::string_view name) const;
+  std::vector<std::string> Names() const;  // Sorted.
+  bool empty() const { return by_name_.empty(); }
+  // Queues the key in each index that covers it. Its stripe must be held exclusively.
+  void Queue(uint16_t slot, std::string_view key);
+
+  // --- these need no stripe ---
+  // Returns the indexes that can be built, which are all but the disabled ones.
+  std::shared_ptr<const Indexes> enabled() const KIWI_EXCLUDES(mu_);
+  // Returns the error of a disabled index, or OK if there is none.
+  Status disabled() const KIWI_EXCLUDES(mu_);
+  // Frees the memory of the indexes that were dropped.
+  void FreeDropped() KIWI_EXCLUDES(mu_);
+  // Tells the keyspace how much memory the indexes take.
+  void ChargeMemory() KIWI_EXCLUDES(mu_);
+  Backlog& backlog() { return backlog_; }
+  const std::string& crash_path() const { return crash_path_; }
+
+ private:
+  struct Entry {
+    keyspace::Records::Text definition;
+    std::shared_ptr<Index> index;
+    Status disabled = {};
+  };
+
+  Entry Open(std::string_view name, keyspace::Records::Text definition);
+  void Close(const Entry& entry) KIWI_EXCLUDES(mu_);
+  void Update(std::string_view name) KIWI_EXCLUDES(mu_);
+  void Publish() KIWI_EXCLUDES(mu_);
+
+  keyspace::Keyspace& keyspace_;
+  const std::string crash_path_;
+  Backlog backlog_;
+
+  // The stripe locks guard these fields, as they guard the records.
+  std::optional<std::string> crashed_;  // The index on which the last run crashed.
+  std::map<std::string, Entry, std::less<>> by_name_;
+  std::multimap<std::string_view, Index*> by_prefix_;  // Points into the enabled indexes' schemas.
+
+  mutable Mutex mu_;
+  std::shared_ptr<const Indexes> enabled_ KIWI_GUARDED_BY(mu_);
+  Indexes dropped_ KIWI_GUARDED_BY(mu_);
+  Status disabled_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::search

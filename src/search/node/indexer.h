@@ -1,0 +1,73 @@
+// The indexer's thread turns queued keys into segments, and builds new indexes by a scan. In each
+// round it serves every index once, with a bounded batch. It locks one stripe at a time.
+//
+// The indexer knows no clock. It indexes stored keys and fields even if they have expired, together
+// with their expiry time, and queries mask them.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string_view>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "keyspace/keyspace.h"
+#include "search/node/background.h"
+#include "search/node/catalog.h"
+#include "search/node/index.h"
+#include "search/node/merger.h"
+
+namespace kiwi::search {
+
+// The public methods are thread-safe, except where noted.
+class Indexer {
+ public:
+  // The arguments must outlive this object.
+  Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger);
+
+  // Call this when the catalog has changed, or an index has restarted.
+  void Wake() { thread_.Wake(); }
+  bool running() const { return thread_.running(); }
+  void Stop() { thread_.Stop(); }
+
+  // --- for the applier (see keyspace::DocumentListener) ---
+  void Queue(uint16_t slot, std::string_view key);
+  bool FallsBehind() const;
+  // Waits until the indexer has finished twice as many keys as the last record has queued, so that
+  // the backlog shrinks while a record that queues nothing does not wait.
+  void GiveWay() KIWI_EXCLUDES(mu_);
+
+  uint64_t indexed() const { return indexed_; }  // Documents, since the start.
+  uint64_t failures() const { return failures_; }
+  uint64_t waited_ns() const { return waited_ns_; }  // The applier's time in GiveWay.
+
+ private:
+  class Batch;
+
+  OnDemandThread::Pause Round() KIWI_EXCLUDES(mu_);
+  // Indexes one batch. Returns true if more work is waiting.
+  bool Advance(Index& index) KIWI_EXCLUDES(mu_);
+  // Returns the error for queries if a build must not take more memory.
+  Status CheckMemory(const Index& index);
+
+  keyspace::Keyspace& keyspace_;
+  Catalog& catalog_;
+  Merger& merger_;
+  std::atomic<uint64_t> indexed_{0};
+  std::atomic<uint64_t> failures_{0};
+  std::atomic<uint64_t> waited_ns_{0};
+
+  // Only the applier uses these.
+  uint64_t seen_queued_ = 0;              // Backlog::queued at the last GiveWay.
+  uint64_t stuck_finished_ = UINT64_MAX;  // Backlog::finished when a wait last timed out.
+  // Only the thread uses these.
+  int64_t next_round_ns_ = 0;
+  int64_t room_until_ns_ = 0;  // The machine's memory need not be checked before this time.
+  bool out_of_memory_ = false;  // A build of the current round has paused.
+
+  Mutex mu_;
+  CondVar advanced_;
+  OnDemandThread thread_;  // Declared last, because it uses the other fields.
+};
+
+}  // namespace kiwi::search

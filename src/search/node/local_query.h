@@ -1,0 +1,50 @@
+// Runs a query on the keys of this node, as they are at one moment.
+//
+// 1. Lock all stripes briefly, to learn the view and the keys whose entries in it are stale.
+// 2. Evaluate the view's segments without a lock.
+// 3. Lock all stripes again. This is the query's moment. Mask the entries that have become stale,
+//    and copy the changed documents and those that may be on the page. If the view has new
+//    segments that take long to evaluate, go back to step 2.
+// 4. Without a lock, index and evaluate the changed documents, and merge their hits with the rest.
+//
+// Inside a transaction or a script, the thread holds all stripes throughout.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <vector>
+
+#include "base/status.h"
+#include "commands/core/server_view.h"
+#include "keyspace/due_keys.h"
+#include "search/index/content.h"
+#include "search/index/hits.h"
+#include "search/language/request.h"
+#include "search/node/index.h"
+
+namespace kiwi::search {
+
+struct QueryOptions {
+  int64_t deadline_ns = 0;  // Monotonic. The query fails with kAborted if it works past it.
+  // Receives the keys that have expired since the last entry, as in any read. May be null.
+  keyspace::DueKeys* due = nullptr;
+  // Asks for the input of MakePage instead of the page: the best Request::depth() hits, and the
+  // number of all matches. The answers of several shards can be merged in that form.
+  bool for_merging = false;
+  uint64_t* busy_version = nullptr;  // Receives the argument for Await after kBusy. May be null.
+};
+
+struct Answer {
+  size_t total = 0;
+  std::vector<Hit> hits = {};
+  std::vector<Content> contents = {};  // Indexed by Hit::origin. Empty for NOCONTENT.
+  SlotBits slots = {};                 // The slots that this shard served at the query's moment.
+};
+
+// Returns kBusy if the index is being built, lags too far, or has been dropped. The query also ends
+// at the monotonic time in `stop_ns`.
+Result<Answer> RunLocalQuery(commands::KeyspaceView& access, Index& index, const Request& request,
+                             const QueryOptions& options, const std::atomic<int64_t>& stop_ns);
+
+}  // namespace kiwi::search

@@ -1,0 +1,57 @@
+// The merger's thread keeps the segments of each index few, rewrites those with many dead
+// documents, and builds the HNSW graphs.
+//
+// A graph or a large merge can take minutes, while the indexer goes on adding small segments. So a
+// long job interrupts itself for the smaller merges that have become due.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "keyspace/keyspace.h"
+#include "search/node/background.h"
+#include "search/node/catalog.h"
+#include "search/node/index.h"
+
+namespace kiwi::search {
+
+// Returns the parts that should be merged now, or none. They take at most `bytes_max` together. An
+// `idle` index is merged further than one that is being written, for which it would not pay.
+View ChooseMerge(View parts, size_t bytes_max, bool idle);
+
+// The public methods are thread-safe.
+class Merger {
+ public:
+  // The arguments must outlive this object.
+  Merger(const keyspace::Keyspace* keyspace, Catalog* catalog);
+
+  // Call this when a view or the catalog has changed.
+  void Wake();
+  bool running() const { return thread_.running(); }
+  void Stop() { thread_.Stop(); }
+
+  // Returns the number of merges and graphs that the index lacks, if nothing more is written.
+  size_t CountPending(const Index& index) const;
+  uint64_t merges() const { return merges_; }
+
+ private:
+  OnDemandThread::Pause Round();
+  size_t MergeBytesMax(bool idle) const;
+  // These return true if they have changed the index, or have failed because it has changed.
+  bool Merge(Index& index, size_t bytes_max);
+  bool BuildGraphs(Index& index);
+  // Runs the merges that are due, within a longer job.
+  void MergeMeanwhile(size_t bytes_max);
+
+  const keyspace::Keyspace& keyspace_;
+  Catalog& catalog_;
+  std::atomic<bool> changed_{false};  // Set by Wake, for a job that is running.
+  std::atomic<uint64_t> merges_{0};
+  std::vector<const Segment*> merging_;  // The sources of the running merges. Only for the thread.
+  OnDemandThread thread_;                // Declared last, because it uses the other fields.
+};
+
+}  // namespace kiwi::search

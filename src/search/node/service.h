@@ -1,0 +1,90 @@
+// Search on one node: the indexes, the threads that maintain them, and queries on this node's keys.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/health/conditions.h"
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/core/server_view.h"
+#include "keyspace/change.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/records.h"
+#include "search/language/request.h"
+#include "search/node/catalog.h"
+#include "search/node/index.h"
+#include "search/node/indexer.h"
+#include "search/node/local_query.h"
+#include "search/node/merger.h"
+
+namespace kiwi::search {
+
+// The class is thread-safe, except where noted.
+class Service final : private keyspace::RecordListener, private keyspace::DocumentListener {
+ public:
+  // Construct this before the first entry is applied, and destroy it after the last. `access` locks
+  // `keyspace` for queries. Both must outlive this object.
+  Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
+          const std::string& data_dir);
+
+  // Begins to build the indexes. Call this after the replay of the log, which it would slow down.
+  void Start();
+  // Ends the threads and all waits. Running queries get another second.
+  void Stop();
+  // Lets waiting queries check their timeouts. Call this several times a second. Never blocks.
+  void Tick();
+
+  // The following functions lock stripes, unless the calling thread already holds all of them.
+
+  // Returns null if there is no such index.
+  std::shared_ptr<Index> Find(std::string_view name) const;
+  std::vector<std::string> Names() const;
+  // Runs a query whose schema is the index's. The message of an error is the reply for the client.
+  // After kBusy, the caller may wait with Await, and must then Find the index again.
+  Result<Answer> Search(Index& index, const Request& request, QueryOptions options);
+  // Counts the documents exactly, like a query. During a long build it reports the progress instead.
+  // Errors are those of Search.
+  Result<IndexInfo> Describe(Index& index, const QueryOptions& options);
+
+  // Calls `resume` when a query that got kBusy should try again, and at the next Tick at the
+  // latest. `version` comes from QueryOptions::busy_version. See Index::Await.
+  void Await(Index& index, uint64_t version, std::function<void()> resume);
+
+  // Only the health thread may call this.
+  void CheckConditions(health::ConditionList& out);
+  void AddStats(metrics::Report& out);
+
+ private:
+  void OnRecordChanged(std::string_view name, const std::string* text) override;
+  void OnRecordsReplaced() override;
+  void OnDocumentChanged(uint16_t slot, std::string_view key) override;
+  void OnDocumentsReplaced() override;
+  bool FallsBehind() const override { return indexer_.FallsBehind(); }
+  void GiveWay() override { indexer_.GiveWay(); }
+
+  void OnCatalogChanged();
+  void WakeThreads();
+  void NoteLoading() KIWI_EXCLUDES(mu_);
+
+  keyspace::Keyspace& keyspace_;
+  commands::KeyspaceView& access_;
+  Catalog catalog_;
+  Merger merger_;
+  Indexer indexer_;
+  std::atomic<bool> started_{false};
+  std::atomic<int64_t> stop_ns_{INT64_MAX};  // When queries must end, because of a shutdown.
+
+  Mutex mu_;
+  // The indexes that have not been built since a start or a snapshot. The node is not ready yet.
+  std::vector<std::weak_ptr<Index>> loading_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::search
