@@ -18,8 +18,8 @@ inline constexpr size_t kIndexedBytesMax = size_t{8} << 20;
 
 struct Document {
   size_t memory_bytes() const { return sizeof(Document) + key.size() + values.size(); }
-  // Visits the values in the order of the schema. A number is a double, a location two doubles, and
-  // a vector its floats.
+  // Visits the values in the order of the schema. A number is a double, a location its latitude and
+  // longitude, and a vector its floats.
   void ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const;
 
   std::string key;
@@ -37,5 +37,8 @@ bool IsCovered(const Schema& schema, const keyspace::Object& object);
 // with the text for FT.INFO, if a value does not suit its field or the document is too expensive.
 // No later step can fail because of a document.
 Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object, int64_t now_ms);
+
+// Returns Document::due_ms. A document that could not be copied may also change at that time.
+int64_t DueMs(const keyspace::Object& object, int64_t now_ms);
 
 }  // namespace kiwi::search

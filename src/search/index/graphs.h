@@ -2,8 +2,12 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <memory>
+#include <span>
+#include <vector>
 
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "search/index/segment.h"
 #include "search/index/stop_check.h"
@@ -20,9 +24,21 @@ class Graphs {
   // Takes about a millisecond for each vector. Fails if it is stopped, or if memory runs out.
   static Result<std::shared_ptr<const Graphs>> Build(const Schema& schema, const Segment& segment,
                                                      StopCheck& stop);
+  Graphs();
   ~Graphs();
 
-  size_t memory_bytes() const;
+  size_t memory_bytes() const { return memory_bytes_; }
+
+  // Returns up to `ef` > 0 wanted entries of the field's FieldIndex that are near `vector`, roughly
+  // nearest first. Returns none if the field has no graph.
+  std::vector<uint32_t> Search(size_t field, std::span<const float> vector, size_t ef,
+                               FunctionRef<bool(uint32_t entry)> is_wanted, StopCheck& stop) const;
+
+ private:
+  class Graph;
+
+  std::vector<std::unique_ptr<Graph>> fields_;  // Null for a field without a graph.
+  size_t memory_bytes_ = 0;
 };
 
 }  // namespace kiwi::search

@@ -26,9 +26,10 @@ struct Hit {
   size_t origin = 0;  // For the caller, to find what it keeps for this hit.
 };
 
-// Sorts hits with distinct keys, best first, and keeps at most `count`. The order is by distance
-// for KNN, otherwise by SORTBY, otherwise by descending score. Equal ranks are in the order of
-// keys.
+// The order of hits is by distance for KNN, otherwise by SORTBY, otherwise by descending score.
+// Equal ranks are in the order of keys.
+bool RanksBefore(const Request& request, const Hit& a, const Hit& b);
+// Sorts hits, best first, and keeps at most `count`.
 void KeepBest(const Request& request, size_t count, std::vector<Hit>* hits);
 
 struct Page {

@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "search/index/bitmap.h"
 #include "search/index/document.h"
+#include "search/index/field_index.h"
 #include "search/index/stop_check.h"
 #include "search/language/schema.h"
 
@@ -19,7 +20,6 @@ namespace kiwi::search {
 
 class Graphs;
 class Segment;
-struct FieldIndex;
 
 // A segment as one view sees it. It owns nothing.
 struct SegmentView {
@@ -41,21 +41,44 @@ class Segment {
   static Result<std::shared_ptr<const Segment>> Merge(const Schema& schema,
                                                       std::span<const SegmentView> parts,
                                                       StopCheck& stop);
-  ~Segment();
 
-  size_t size() const;
+  size_t size() const { return keys_.size(); }
   std::optional<DocId> Find(std::string_view key) const;
-  std::string_view key(DocId doc) const;
-  uint16_t slot(DocId doc) const;
-  int64_t due_ms(DocId doc) const;  // See Document::due_ms.
+  std::string_view key(DocId doc) const { return keys_[doc]; }
+  uint16_t slot(DocId doc) const { return slots_[doc]; }
+  // See Document::due_ms.
+  int64_t due_ms(DocId doc) const { return due_ms_.empty() ? keyspace::kNoExpiry : due_ms_[doc]; }
   // Returns the documents whose due_ms has passed at `now_ms`, earliest first, in logarithmic time.
   // The result for a later time begins with the result for an earlier one.
   std::span<const DocId> DueAt(int64_t now_ms) const;
 
-  size_t memory_bytes() const;  // Takes constant time.
+  size_t memory_bytes() const { return memory_bytes_; }
   // These sum over all fields, and include dead documents. They are for FT.INFO.
-  size_t term_count() const;
-  size_t record_count() const;
+  size_t term_count() const { return term_count_; }
+  size_t record_count() const { return record_count_; }
+
+  // --- for search/index only ---
+
+  const FieldIndex& field(size_t position) const { return fields_[position]; }
+  // These count the indexed words of all TEXT fields.
+  uint32_t words(DocId doc) const { return words_.empty() ? 0 : words_[doc]; }
+  uint64_t total_words() const { return total_words_; }
+
+ private:
+  Segment() = default;
+  void AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, uint32_t words);
+  Result<std::shared_ptr<const Segment>> Finish(const Schema& schema, StopCheck& stop) &&;
+
+  Strings keys_;
+  std::vector<uint16_t> slots_;
+  std::vector<int64_t> due_ms_;  // Empty if no document expires.
+  std::vector<DocId> due_order_;
+  std::vector<uint32_t> words_;  // Empty if no document has a word.
+  std::vector<FieldIndex> fields_;
+  uint64_t total_words_ = 0;
+  size_t memory_bytes_ = 0;
+  size_t term_count_ = 0;
+  size_t record_count_ = 0;
 };
 
 }  // namespace kiwi::search

@@ -1,11 +1,11 @@
 // The query language of FT.SEARCH, in the grammar of RediSearch's dialect 2.
 #pragma once
 
-#include <bitset>
 #include <cstddef>
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -17,8 +17,9 @@ namespace kiwi::search {
 
 inline constexpr int kQueryDepthMax = 64;
 inline constexpr size_t kQueryClausesMax = 65'536;
+inline constexpr size_t kQueryBytesMax = size_t{16} << 20;  // Counts each use of a parameter.
+inline constexpr size_t kResultsMax = 10'000;  // Bounds the count of LIMIT, and KNN's k.
 
-using FieldSet = std::bitset<kFieldsMax>;
 using Parameters = std::map<std::string_view, std::string_view>;
 
 // A node of a query's syntax tree. Only search/index looks inside.
@@ -60,23 +61,25 @@ struct Clause {
   double latitude = 0;
   double radius = 0;  // In meters, or a distance of vectors.
   std::vector<float> vector = {};
-  bool yields_distance = false;
 };
 
 // The clause "=>[KNN k @field $vector]".
 struct Nearest {
   size_t k = 0;
-  size_t field = 0;
-  std::vector<float> vector;
   size_t ef_runtime = 0;
 };
 
 struct Query {
   Clause filter;
   std::optional<Nearest> nearest;
-  std::string distance_name;  // Empty if the query yields no distance.
+  // A kVectorRange whose distance the query yields. For KNN, its radius is infinite.
+  std::optional<Clause> distance;
+  std::string distance_name;
   size_t scored_clauses = 0;
 };
+
+// Scales a vector to the length 1, unless it is zero.
+void Normalize(std::span<float> vector);
 
 // With `verbatim`, words do not match by their stems.
 Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Parameters& parameters,

@@ -17,7 +17,6 @@
 
 namespace kiwi::search {
 
-inline constexpr size_t kResultsMax = 10'000;        // Bounds the count of LIMIT, and KNN's k.
 inline constexpr size_t kResultsEndMax = 1'000'000;  // Bounds the offset plus the count of LIMIT.
 inline constexpr int64_t kDefaultTimeoutMs = 5'000;
 

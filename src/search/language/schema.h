@@ -21,6 +21,7 @@ namespace kiwi::search {
 // These limits decide the result of FT.CREATE, so they are no options.
 inline constexpr size_t kFieldsMax = 256;
 inline constexpr size_t kDimensionsMax = 32'768;
+inline constexpr size_t kEfRuntimeMax = 1'000'000;
 inline constexpr size_t kDefinitionBytesMax = size_t{256} << 10;
 
 enum class FieldType : uint8_t { kTag, kNumeric, kGeo, kText, kVector };
@@ -72,7 +73,9 @@ struct Schema {
   std::vector<std::string> prefixes;  // Never empty. Without PREFIX it holds "".
   std::string language = "english";
   double score = 1;
-  std::optional<std::vector<std::string>> stopwords;  // Sorted. Unset for the default list.
+  // Sorted, and unset for the default list. Only ASCII letters are converted to lower case, because
+  // a definition must not depend on the version of Unicode.
+  std::optional<std::vector<std::string>> stopwords;
   std::vector<Field> fields;
 };
 

@@ -1,0 +1,184 @@
+#include "search/index/document.h"
+
+#include <cmath>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <limits>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/coding.h"
+#include "base/numbers.h"
+#include "keyspace/json/meter.h"
+#include "keyspace/json/path.h"
+#include "keyspace/json/value.h"
+#include "keyspace/types/field_expiries.h"
+#include "keyspace/types/hash_table.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/json_value.h"
+#include "search/language/arguments.h"
+#include "search/language/text.h"
+
+namespace kiwi::search {
+namespace {
+
+constexpr int64_t kCopyWorkMax = 2'000'000;  // In the units of json::Meter.
+constexpr size_t kNumberBytesMax = 512;
+
+template <typename T>
+std::string_view BytesOf(std::span<const T> values) {
+  return {reinterpret_cast<const char*>(values.data()), values.size_bytes()};
+}
+
+// Checks the values of one document, and appends them to Document::values.
+class ValueCopier {
+ public:
+  ValueCopier(const Schema& schema, std::string* out, size_t bytes_max)
+      : schema_(schema), out_(*out), bytes_max_(bytes_max) {}
+
+  Status CopyHash(const keyspace::Object& object, int64_t now_ms) {
+    for (position_ = 0; position_ < schema_.fields.size(); ++position_) {
+      const std::optional<std::string_view> value =
+          keyspace::HashReader(object).Get(field().identifier);
+      if (!value) continue;
+      if (object.has_expiring_fields()) {
+        const auto& table = static_cast<const keyspace::HashTable&>(*object.body());
+        if (keyspace::HasPassed(table.ExpiryAt(table.Find(field().identifier)), now_ms)) continue;
+      }
+      KIWI_RETURN_IF_ERROR(AddText(*value));
+    }
+    return {};
+  }
+
+  Status CopyJson(json::Value root) {
+    for (position_ = 0; position_ < schema_.fields.size(); ++position_) {
+      std::vector<float> floats;  // For a path that selects the numbers of a vector one by one.
+      for (const json::Match& match : field().path->Select(root, meter_)) {
+        KIWI_RETURN_IF_ERROR(AddJson(match.value, /*in_array=*/false, &floats));
+      }
+      if (meter_.exhausted()) return TooExpensive();
+      if (!floats.empty()) KIWI_RETURN_IF_ERROR(AddText(BytesOf<float>(floats)));
+    }
+    return {};
+  }
+
+ private:
+  const Field& field() const { return schema_.fields[position_]; }
+  static Status TooExpensive() { return Refusal("The document is too large to be indexed"); }
+  Status Invalid() const {
+    return Refusal("Invalid value for the {} field `{}`", NameOf(field().type), field().name);
+  }
+
+  Status Append(std::string_view bytes) {
+    if (out_.size() + bytes.size() > bytes_max_) return TooExpensive();
+    PutVarint(&out_, position_);
+    PutLengthPrefixed(&out_, bytes);
+    return {};
+  }
+  Status AppendNumbers(std::span<const double> numbers) { return Append(BytesOf(numbers)); }
+
+  // Adds a value in the form that it has in a hash.
+  Status AddText(std::string_view text) {
+    const auto parse = [](std::string_view number, double* value) {
+      return number.size() <= kNumberBytesMax && ParseDouble(number, value);
+    };
+    double numbers[2] = {};
+    switch (field().type) {
+      case FieldType::kNumeric:
+        return parse(text, &numbers[0]) ? AppendNumbers({numbers, 1}) : Invalid();
+      case FieldType::kGeo: {
+        if (text.size() > kNumberBytesMax) return Invalid();
+        text = TrimSpaces(text);
+        const size_t comma = text.find_first_of(", ");
+        const bool valid = comma != std::string_view::npos &&
+                           parse(text.substr(0, comma), &numbers[1]) &&
+                           parse(TrimSpaces(text.substr(comma + 1)), &numbers[0]) &&
+                           std::abs(numbers[0]) <= 90 && std::abs(numbers[1]) <= 180;
+        return valid ? AppendNumbers(numbers) : Invalid();
+      }
+      case FieldType::kVector:
+        if (text.size() != field().vector.dimensions * sizeof(float)) return Invalid();
+        for (size_t at = 0; at < text.size(); at += sizeof(float)) {
+          float x = 0;
+          std::memcpy(&x, text.data() + at, sizeof(x));
+          if (!std::isfinite(x)) return Invalid();
+        }
+        return Append(text);
+      default:
+        return Append(text);
+    }
+  }
+
+  // An array counts as its elements, and null as no value. The numbers of a vector go to *floats.
+  Status AddJson(json::Value value, bool in_array, std::vector<float>* floats) {
+    if (!meter_.Spend(1)) return TooExpensive();
+    const FieldType type = field().type;
+    if (value.kind() == json::Kind::kNull) return {};
+    if (value.kind() == json::Kind::kArray && !in_array) {
+      std::vector<float> own;
+      for (const json::Value element : value.elements()) {
+        KIWI_RETURN_IF_ERROR(AddJson(element, /*in_array=*/true, &own));
+      }
+      return own.empty() ? Status() : AddText(BytesOf<float>(own));
+    }
+    if (value.is_number() && type == FieldType::kNumeric) {
+      const double number = value.number();
+      return AppendNumbers({&number, 1});
+    }
+    if (value.is_number() && type == FieldType::kVector) {
+      if (std::abs(value.number()) > std::numeric_limits<float>::max()) return Invalid();
+      floats->push_back(static_cast<float>(value.number()));
+      return {};
+    }
+    if (value.is_bool() && type == FieldType::kTag) {
+      return Append(value.kind() == json::Kind::kTrue ? "true" : "false");
+    }
+    const bool takes_strings = type != FieldType::kNumeric && type != FieldType::kVector;
+    if (value.kind() != json::Kind::kString || !takes_strings) return Invalid();
+    meter_.Spend(type == FieldType::kGeo ? 40 : 4);
+    return AddText(value.payload());
+  }
+
+  const Schema& schema_;
+  std::string& out_;
+  const size_t bytes_max_;
+  json::Meter meter_{kCopyWorkMax, kIndexedBytesMax};
+  size_t position_ = 0;  // The field that is being copied.
+};
+
+}  // namespace
+
+void Document::ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const {
+  std::string_view rest = values;
+  uint64_t field = 0;
+  std::string_view value;
+  while (GetVarint(&rest, &field) && GetLengthPrefixed(&rest, &value)) visit(field, value);
+}
+
+bool IsCovered(const Schema& schema, const keyspace::Object& object) {
+  return object.type() == (schema.on_json ? keyspace::Type::kJson : keyspace::Type::kHash) &&
+         schema.Covers(object.key());
+}
+
+Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object,
+                              int64_t now_ms) {
+  if (object.key().size() > kIndexedBytesMax) return Refusal("The key is too long to be indexed");
+  Document document{std::string(object.key()), object.Slot(), DueMs(object, now_ms), {}};
+  ValueCopier copier(schema, &document.values, kIndexedBytesMax - document.key.size());
+  KIWI_RETURN_IF_ERROR(schema.on_json ? copier.CopyJson(keyspace::JsonOf(object))
+                                      : copier.CopyHash(object, now_ms));
+  return document;
+}
+
+int64_t DueMs(const keyspace::Object& object, int64_t now_ms) {
+  const int64_t key_ms = object.expire_at_ms();
+  if (!object.has_expiring_fields()) return key_ms;
+  const int64_t field_ms = object.field_expiries()->NextAfter(now_ms);
+  return key_ms == keyspace::kNoExpiry || keyspace::HasPassed(field_ms, key_ms) ? field_ms : key_ms;
+}
+
+}  // namespace kiwi::search

@@ -1,0 +1,254 @@
+#include "search/index/matcher.h"
+
+#include <algorithm>
+#include <cmath>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <numbers>
+#include <numeric>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "search/index/distance.h"
+#include "search/language/text.h"
+
+namespace kiwi::search {
+namespace {
+
+// Tests whether words are within a Levenshtein distance of one word, counted in characters.
+class FuzzyWord {
+ public:
+  FuzzyWord(std::string_view word, size_t edits) : edits_(edits) {
+    while (!word.empty()) word_.push_back(TakeCharacter(&word));
+    row_.resize(word_.size() + 1);
+  }
+
+  bool Matches(std::string_view other, StopCheck& stop) {
+    if (other.size() + edits_ < word_.size()) return false;
+    std::iota(row_.begin(), row_.end(), 0);
+    while (!other.empty()) {
+      stop.Spend(row_.size());
+      const char32_t character = TakeCharacter(&other);
+      size_t diagonal = row_[0]++;
+      for (size_t i = 1; i < row_.size(); ++i) {
+        const size_t replaced = diagonal + (word_[i - 1] == character ? 0 : 1);
+        diagonal = std::exchange(row_[i], std::min({replaced, row_[i] + 1, row_[i - 1] + 1}));
+      }
+      if (std::ranges::min(row_) > edits_) return false;
+    }
+    return row_.back() <= edits_;
+  }
+
+ private:
+  const size_t edits_;
+  std::u32string word_;
+  std::vector<size_t> row_;  // The distances between the characters so far and each prefix.
+};
+
+// Returns the entries whose numbers are between `min` and `max`, both included.
+std::pair<size_t, size_t> EntriesBetween(const FieldIndex& index, double min, double max) {
+  const auto begin = std::ranges::lower_bound(index.numbers, min);
+  const auto end = std::upper_bound(begin, index.numbers.end(), max);
+  return {begin - index.numbers.begin(), end - index.numbers.begin()};
+}
+
+}  // namespace
+
+Bitmap Matcher::Match(const Clause& clause) {
+  if (clause.kind == Clause::Kind::kAnd) return Intersection(clause);
+  if (clause.kind == Clause::Kind::kAll) return Bitmap::Full(segment_.size());
+  Bitmap matches(segment_.size());
+  if (SpendPass()) AddMatches(clause, &matches);
+  return matches;
+}
+
+void Matcher::AddMatches(const Clause& clause, Bitmap* out) {
+  using enum Clause::Kind;
+  if (!stop_.Spend(32)) return;
+  const auto add_all_but = [&](const Bitmap& excluded) {
+    Bitmap rest = Bitmap::Full(segment_.size());
+    rest.Subtract(excluded);
+    out->Unite(rest);
+    SpendPass();
+  };
+  switch (clause.kind) {
+    case kNone:
+      return;
+    case kAll:
+    case kOptional:
+      *out = Bitmap::Full(segment_.size());
+      SpendPass();
+      return;
+    case kAnd:
+      return out->Unite(Intersection(clause));
+    case kOr:
+      for (const Clause& child : clause.children) AddMatches(child, out);
+      return;
+    case kNot:
+      return add_all_but(Match(clause.children[0]));
+    case kMissing:
+      return add_all_but(segment_.field(clause.fields[0]).present);
+    case kPhrase:
+      return AddPhrase(clause, out);
+    case kRange:
+      return AddRange(clause, out);
+    case kRadius:
+      return AddRadius(clause, out);
+    case kVectorRange:
+      return segment_.field(clause.fields[0]).present.ForEach([&](DocId doc) {
+        if (DistanceOf(clause, doc)) out->Add(doc);
+        return !stop_.stopped();
+      });
+    case kTerm:
+    case kPrefix:
+    case kSuffix:
+    case kInfix:
+    case kFuzzy:
+      for (const size_t field : clause.fields) {
+        ForEachTerm(clause, field, [&](size_t term) { AddTerm(segment_.field(field), term, out); });
+      }
+  }
+}
+
+Bitmap Matcher::Intersection(const Clause& clause) {
+  Bitmap matches = Match(clause.children[0]);
+  for (size_t i = 1; i < clause.children.size() && SpendPass(); ++i) {
+    matches.Intersect(Match(clause.children[i]));
+  }
+  return matches;
+}
+
+void Matcher::ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(size_t)> visit) {
+  using enum Clause::Kind;
+  const FieldIndex& index = segment_.field(field);
+  const std::string& text = clause.text;
+  if (!stop_.Spend(64 + text.size())) return;
+  if (clause.kind == kTerm) {
+    const std::optional<size_t> term = index.terms.Find(text);
+    if (clause.stem.empty() || schema_.fields[field].no_stem) {
+      if (term) visit(*term);
+      return;
+    }
+    // The word itself is the stem, or else in the table of stems.
+    if (const std::optional<size_t> stem = index.terms.Find(clause.stem)) visit(*stem);
+    for (size_t i = index.stems.LowerBound(clause.stem);
+         i < index.stems.size() && index.stems[i] == clause.stem; ++i) {
+      visit(index.stem_terms[i]);
+    }
+    return;
+  }
+
+  FuzzyWord fuzzy(clause.kind == kFuzzy ? std::string_view(text) : "",
+                  static_cast<size_t>(clause.edits));
+  for (size_t i = clause.kind == kPrefix ? index.terms.LowerBound(text) : 0;
+       i < index.terms.size() && stop_.Spend(4 + index.terms[i].size() / 8); ++i) {
+    const std::string_view term = index.terms[i];
+    if (clause.kind == kPrefix && !term.starts_with(text)) return;
+    if (clause.kind == kSuffix && !term.ends_with(text)) continue;
+    if (clause.kind == kFuzzy && !fuzzy.Matches(term, stop_)) continue;
+    // Unlike string_view::find, memmem takes linear time.
+    if (clause.kind == kInfix && !memmem(term.data(), term.size(), text.data(), text.size()))
+      continue;
+    visit(i);
+  }
+}
+
+void Matcher::AddTerm(const FieldIndex& index, size_t term, Bitmap* out) {
+  if (const auto found = index.frequent.find(term); found != index.frequent.end()) {
+    if (SpendPass()) out->Unite(found->second);
+  } else if (stop_.Spend(index.postings[term].size())) {
+    index.ForEachPosting(term, [&](DocId doc, std::string_view) { out->Add(doc); });
+  }
+}
+
+void Matcher::AddPhrase(const Clause& phrase, Bitmap* out) {
+  const Bitmap candidates = Intersection(phrase);
+  for (const size_t field : phrase.children[0].fields) {
+    const FieldIndex& index = segment_.field(field);
+    // The places at which the words so far begin, each as a document and a position.
+    std::vector<std::pair<DocId, uint32_t>> starts;
+    for (uint32_t word = 0; word < phrase.children.size() && (word == 0 || !starts.empty());
+         ++word) {
+      const auto earlier = std::exchange(starts, {});
+      const std::optional<size_t> term = index.terms.Find(phrase.children[word].text);
+      if (!term || !stop_.Spend(64 + 2 * index.postings[*term].size())) break;
+      auto next = earlier.begin();
+      index.ForEachPosting(*term, [&](DocId doc, std::string_view positions) {
+        if (!candidates.Has(doc)) return;
+        uint32_t position = 0;
+        for (const char* at = positions.data(); at != positions.data() + positions.size();) {
+          position += TakeTrustedVarint(&at);
+          if (position < word) continue;
+          const std::pair start(doc, position - word);
+          while (next != earlier.end() && *next < start) ++next;
+          if (word == 0 || (next != earlier.end() && *next == start)) starts.push_back(start);
+        }
+      });
+    }
+    for (const auto& start : starts) out->Add(start.first);
+  }
+}
+
+void Matcher::AddRange(const Clause& range, Bitmap* out) {
+  const FieldIndex& index = segment_.field(range.fields[0]);
+  const auto add_entries = [&](size_t begin, size_t end) {
+    if (!stop_.Spend(end - begin)) return;
+    for (size_t i = begin; i < end; ++i) out->Add(index.entry_docs[i]);
+  };
+  const auto [begin, end] = EntriesBetween(index, range.min, range.max);
+  const size_t step = index.quantile_step;
+  if (index.quantiles.empty() || (begin + step - 1) / step >= end / step) {
+    return add_entries(begin, end);
+  }
+  const size_t first = (begin + step - 1) / step;
+  Bitmap middle = index.quantiles[end / step];
+  middle.Subtract(index.quantiles[first]);
+  out->Unite(middle);
+  SpendPass();
+  add_entries(begin, first * step);
+  add_entries(end / step * step, end);
+}
+
+void Matcher::AddRadius(const Clause& circle, Bitmap* out) {
+  constexpr double kEarthRadiusM = 6372797.560856;  // As for GEODIST.
+  constexpr double kRadian = std::numbers::pi / 180;
+  const auto haversine = [](double degrees) {
+    return std::pow(std::sin(degrees * kRadian / 2), 2);
+  };
+  const FieldIndex& index = segment_.field(circle.fields[0]);
+  const double reach = std::min(circle.radius / kEarthRadiusM / kRadian, 180.0);  // In degrees.
+  const double limit = haversine(reach);
+  const double cosine = std::cos(circle.latitude * kRadian);
+  const auto [begin, end] = EntriesBetween(index, circle.latitude - reach, circle.latitude + reach);
+  for (size_t i = begin; i < end && stop_.Spend(16); ++i) {
+    const double angle = haversine(index.numbers[i] - circle.latitude) +
+                         cosine * std::cos(index.numbers[i] * kRadian) *
+                             haversine(index.longitudes[i] - circle.longitude);
+    if (std::min(angle, 1.0) <= limit) out->Add(index.entry_docs[i]);
+  }
+}
+
+std::optional<float> Matcher::DistanceOf(const Clause& range, DocId doc) {
+  const FieldIndex& index = segment_.field(range.fields[0]);
+  const Metric metric = schema_.fields[range.fields[0]].vector.metric;
+  const std::vector<DocId>& docs = index.entry_docs;
+  // Usually each document has exactly one vector.
+  const bool is_aligned =
+      doc < docs.size() && docs[doc] == doc && (doc == 0 || docs[doc - 1] != doc);
+  size_t entry =
+      is_aligned ? doc : static_cast<size_t>(std::ranges::lower_bound(docs, doc) - docs.begin());
+  std::optional<float> nearest;
+  for (; entry < docs.size() && docs[entry] == doc; ++entry) {
+    stop_.Spend(8 + index.dimensions / 8);
+    const float distance =
+        Distance(metric, range.vector.data(), index.VectorAt(entry).data(), index.dimensions);
+    if (distance <= range.radius && (!nearest || distance < *nearest)) nearest = distance;
+  }
+  return nearest;
+}
+
+}  // namespace kiwi::search

@@ -1,0 +1,44 @@
+// Finds the documents of one segment that match a clause. Only search/index uses it.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+
+#include "base/function_ref.h"
+#include "search/index/bitmap.h"
+#include "search/index/field_index.h"
+#include "search/index/segment.h"
+#include "search/index/stop_check.h"
+#include "search/language/query.h"
+#include "search/language/schema.h"
+
+namespace kiwi::search {
+
+// Results include dead documents, and are incomplete once `stop` has fired.
+class Matcher {
+ public:
+  Matcher(const Schema& schema, const Segment& segment, StopCheck& stop)
+      : schema_(schema), segment_(segment), stop_(stop) {}
+
+  Bitmap Match(const Clause& clause);
+  // Visits the terms of one of the clause's fields that the clause matches.
+  void ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(size_t term)> visit);
+  // Returns the distance of the document's nearest vector, if it is within the clause's radius.
+  std::optional<float> DistanceOf(const Clause& range, DocId doc);
+
+ private:
+  void AddMatches(const Clause& clause, Bitmap* out);
+  Bitmap Intersection(const Clause& clause);
+  void AddTerm(const FieldIndex& index, size_t term, Bitmap* out);
+  void AddPhrase(const Clause& phrase, Bitmap* out);
+  void AddRange(const Clause& range, Bitmap* out);
+  void AddRadius(const Clause& circle, Bitmap* out);
+  // Charges for a pass over a bitmap.
+  bool SpendPass() { return stop_.Spend(16 + segment_.size() / 128); }
+
+  const Schema& schema_;
+  const Segment& segment_;
+  StopCheck& stop_;
+};
+
+}  // namespace kiwi::search

@@ -1,0 +1,557 @@
+// The grammar, in which any punctuation that it does not name separates words:
+//
+//   query        = union ["=>" "[" "KNN" k "@" field "$" name {option value} "]" [attributes]]
+//   union        = intersection {"|" intersection}
+//   intersection = unary {unary}
+//   unary        = "-" unary | "~" unary | primary {attributes}
+//   primary      = "(" union ")" | "@" field {"|" field} ":" unary | "@" field operator number
+//                | "ismissing(@" field ")" | "{" tag {"|" tag} "}" | "[" ... "]" | '"' words '"'
+//                | "%" word "%" | ["*"] word ["*"] | "*"
+//   attributes   = "=>" "{" "$" name ":" value {";" "$" name ":" value} "}"
+//
+// A stop word parses to kNone, which the clauses around it drop.
+#include "search/language/query.h"
+
+#include <algorithm>
+#include <cmath>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <limits>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/numbers.h"
+#include "base/text.h"
+#include "search/language/arguments.h"
+#include "search/language/text.h"
+
+namespace kiwi::search {
+namespace {
+
+using Kind = Clause::Kind;
+
+constexpr std::string_view kSyntaxBytes = "()[]{}|-~@$%*\":;";
+constexpr size_t kFuzzyBytesMax = 256;
+constexpr double kUnbounded = std::numeric_limits<double>::infinity();
+constexpr std::pair<std::string_view, double> kMetersPerUnit[] = {
+    {"M", 1}, {"KM", 1000}, {"MI", 1609.34}, {"FT", 0.3048}};
+
+Clause Wrap(Kind kind, Clause child) {
+  if (child.kind == Kind::kNone) return child;
+  Clause parent{.kind = kind};
+  parent.children.push_back(std::move(child));
+  return parent;
+}
+
+// Returns a group without its stop words, or its only remaining child.
+Clause Simplify(Clause group) {
+  std::erase_if(group.children, [](const Clause& child) { return child.kind == Kind::kNone; });
+  if (group.children.empty()) return {};
+  return group.children.size() == 1 ? std::move(group.children[0]) : std::move(group);
+}
+
+Kind KindOfPattern(bool star_before, bool star_after) {
+  if (star_before) return star_after ? Kind::kInfix : Kind::kSuffix;
+  return star_after ? Kind::kPrefix : Kind::kTerm;
+}
+
+// Parses one query. After the first error, the rest of the text counts as empty, so that all loops
+// end, and the clauses that are returned have no meaning.
+class QueryParser {
+ public:
+  QueryParser(const Schema& schema, std::string_view text, const Parameters& parameters,
+              bool verbatim)
+      : schema_(schema), text_(text), rest_(text), parameters_(parameters), verbatim_(verbatim) {}
+
+  Result<Query> Parse() {
+    Charge(text_.size());
+    SkipSeparators();
+    if (!rest_.empty()) query_.filter = Union({}, 0);
+    if (Take("=>")) ParseNearest();
+    SkipSeparators();
+    if (!rest_.empty()) FailSyntax();
+    KIWI_RETURN_IF_ERROR(error_);
+    return std::move(query_);
+  }
+
+ private:
+  // The fields that an enclosing "@field:" names. Empty outside of one.
+  using Scope = std::vector<uint16_t>;
+
+  // --- errors and limits ---
+
+  void Fail(Status error) {
+    if (error_.ok()) error_ = std::move(error);
+    rest_ = text_.substr(text_.size());
+  }
+  void FailAt(std::string_view what, std::string_view near) {
+    Fail(Refusal("{} at offset {} near {}", what, text_.size() - rest_.size(), near.substr(0, 32)));
+  }
+  void FailSyntax() { FailAt("Syntax error", rest_); }
+  void Charge(size_t bytes) {
+    bytes_ += bytes;
+    if (bytes_ <= kQueryBytesMax) return;
+    Fail(Refusal("A query with its parameters is limited to {} bytes", kQueryBytesMax));
+  }
+  void CountClause() {
+    if (++clauses_ > kQueryClausesMax) {
+      Fail(Refusal("A query is limited to {} clauses", kQueryClausesMax));
+    }
+  }
+
+  // --- tokens ---
+
+  bool AtWord() const {
+    return !rest_.empty() && (IsWordByte(rest_[0]) || (rest_[0] == '\\' && rest_.size() > 1));
+  }
+  bool AtAnyOf(std::string_view bytes) const {
+    return !rest_.empty() && bytes.find(rest_[0]) != std::string_view::npos;
+  }
+  void SkipSeparators() {
+    while (!rest_.empty() && !AtWord() && !AtAnyOf(kSyntaxBytes) && !rest_.starts_with("=>")) {
+      rest_.remove_prefix(1);
+    }
+  }
+  void SkipSpaces() {
+    while (!rest_.empty() && IsSpace(rest_[0])) rest_.remove_prefix(1);
+  }
+  bool TakeAdjacent(std::string_view token) {
+    if (!rest_.starts_with(token)) return false;
+    rest_.remove_prefix(token.size());
+    return true;
+  }
+  bool Take(std::string_view token) {
+    SkipSpaces();
+    return TakeAdjacent(token);
+  }
+  void Expect(std::string_view token) {
+    if (!Take(token)) FailSyntax();
+  }
+  bool TakeKeyword(std::string_view keyword) {
+    SkipSpaces();
+    if (Keyword(rest_.substr(0, keyword.size())) != keyword) return false;
+    rest_.remove_prefix(keyword.size());
+    return true;
+  }
+
+  // Reads a name, which consists of word bytes, escaped bytes, and those in `also`.
+  std::string Name(std::string_view also = "") {
+    std::string name;
+    while (AtWord() || AtAnyOf(also)) {
+      if (rest_[0] == '\\') rest_.remove_prefix(1);
+      name.push_back(rest_[0]);
+      rest_.remove_prefix(1);
+    }
+    if (name.empty()) FailSyntax();
+    return name;
+  }
+  // Reads the name after a "$", and returns the parameter's value.
+  std::string_view Parameter() {
+    const std::string name = Name();
+    const auto found = parameters_.find(name);
+    if (found == parameters_.end()) {
+      Fail(Refusal("No such parameter `{}`", name));
+      return {};
+    }
+    Charge(found->second.size());
+    return error_.ok() ? found->second : std::string_view();
+  }
+  // Reads a number, a name or a parameter, inside brackets or attributes.
+  std::string Value() {
+    Take(",");
+    return Take("$") ? std::string(Parameter()) : Name("+-.");
+  }
+  double ToNumber(std::string_view text, double min, double max) {
+    double number = 0;
+    if (ParseDouble(text, &number) && number >= min && number <= max) return number;
+    FailAt("Syntax error: invalid number", text);
+    return 0;
+  }
+  double Number(double min, double max) { return ToNumber(Value(), min, max); }
+  size_t Count(size_t max) {
+    const std::string text = Value();
+    uint64_t count = 0;
+    if (ParseUint64(text, &count) && count <= max) return count;
+    FailAt(fmt::format("Syntax error: expected an integer from 0 to {}", max), text);
+    return 0;
+  }
+  // Reads up to the closing quote, and keeps the backslashes.
+  std::string_view Quoted() {
+    size_t end = 0;
+    while (end < rest_.size() && rest_[end] != '"') end += rest_[end] == '\\' ? 2 : 1;
+    const std::string_view quoted = rest_.substr(0, end);
+    rest_.remove_prefix(quoted.size());
+    Expect("\"");
+    return quoted;
+  }
+  std::string Word() {
+    std::string word;
+    if (TakeAdjacent("$")) {
+      word = Parameter();
+      ToLowerCase(&word);
+    } else if (AtWord()) {
+      TakeWord(&rest_, &word);
+    } else {
+      FailSyntax();
+    }
+    return word;
+  }
+
+  // --- fields ---
+
+  uint16_t FieldName() {
+    const std::string name = Name(".-");
+    const std::optional<size_t> field = schema_.Find(name);
+    if (!field) FailAt("Unknown field", name);
+    return static_cast<uint16_t>(field.value_or(0));
+  }
+  void CheckField(uint16_t position, FieldType type) {
+    const Field& field = schema_.fields[position];
+    if (field.type != type) {
+      FailAt(fmt::format("Expected a {} field", NameOf(type)), field.name);
+    } else if (field.no_index) {
+      Fail(Refusal("Field `{}` has NOINDEX and cannot be searched", field.name));
+    }
+  }
+  const Field& OnlyField(const Scope& scope, FieldType type) {
+    if (scope.size() != 1) FailSyntax();
+    const uint16_t position = scope.empty() ? 0 : scope[0];
+    CheckField(position, type);
+    return schema_.fields[position];
+  }
+  void CheckEmptyIsIndexed(const Scope& fields) {
+    if (std::ranges::none_of(fields, [&](size_t i) { return schema_.fields[i].index_empty; })) {
+      Fail(Refusal(
+          "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"));
+    }
+  }
+
+  // --- groups ---
+
+  Clause Union(const Scope& scope, int depth) {
+    Clause any{.kind = Kind::kOr};
+    do {
+      Clause all{.kind = Kind::kAnd};
+      do {
+        all.children.push_back(Unary(scope, depth));
+        SkipSeparators();
+      } while (!rest_.empty() && !AtAnyOf("|)="));
+      any.children.push_back(Simplify(std::move(all)));
+    } while (Take("|"));
+    return Simplify(std::move(any));
+  }
+
+  Clause Unary(const Scope& scope, int depth) {
+    if (depth > kQueryDepthMax) Fail(Refusal("A query is limited to {} levels", kQueryDepthMax));
+    CountClause();
+    SkipSeparators();
+    if (Take("-")) return Wrap(Kind::kNot, Unary(scope, depth + 1));
+    if (Take("~")) return Wrap(Kind::kOptional, Unary(scope, depth + 1));
+    Clause clause = Primary(scope, depth);
+    while (TakeAttributesStart()) {
+      Attributes([&](const std::string& name) { ClauseAttribute(name, &clause); });
+    }
+    return clause;
+  }
+
+  Clause Primary(const Scope& scope, int depth) {
+    if (Take("(")) {
+      Clause group = Union(scope, depth + 1);
+      Expect(")");
+      return group;
+    }
+    if (Take("@")) return Fielded(depth);
+    if (Take("{")) return Tags(scope);
+    if (Take("[")) return Bracketed(scope);
+    if (Take("\"")) return Phrase(scope);
+    if (TakeKeyword("ISMISSING(")) return Missing();
+    if (AtAnyOf("%")) return Fuzzy(scope);
+    if (rest_.starts_with("w'")) Fail(Unsupported("The wildcard pattern w'...'"));
+
+    const bool star_before = Take("*");
+    if (star_before && !AtWord() && !AtAnyOf("$")) return {.kind = Kind::kAll};
+    std::string word = Word();
+    const Kind kind = KindOfPattern(star_before, TakeAdjacent("*"));
+    Clause clause = TextClause(kind, scope, std::move(word));
+    if (clause.kind == Kind::kTerm && !verbatim_) clause.stem = Stem(schema_.language, clause.text);
+    return clause;
+  }
+
+  Clause Fielded(int depth) {
+    Scope scope;
+    do {
+      const uint16_t field = FieldName();
+      if (std::ranges::find(scope, field) == scope.end()) scope.push_back(field);
+    } while (TakeAdjacent("|"));
+    return Take(":") ? Unary(scope, depth + 1) : Comparison(scope);
+  }
+
+  Clause Missing() {
+    Expect("@");
+    const uint16_t field = FieldName();
+    Expect(")");
+    if (!schema_.fields[field].index_missing) {
+      Fail(Refusal("'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
+                   schema_.fields[field].name));
+    }
+    return {.kind = Kind::kMissing, .fields = {field}};
+  }
+
+  // --- text and tags ---
+
+  Clause TextClause(Kind kind, const Scope& scope, std::string word) {
+    if (kind == Kind::kTerm && schema_.IsStopword(word)) return {};
+    Clause clause{.kind = kind, .fields = scope, .text = std::move(word)};
+    for (const uint16_t field : scope) CheckField(field, FieldType::kText);
+    for (size_t i = 0; scope.empty() && i < schema_.fields.size(); ++i) {
+      if (schema_.fields[i].type != FieldType::kText) continue;
+      clause.fields.push_back(static_cast<uint16_t>(i));
+    }
+    if (clause.text.empty()) CheckEmptyIsIndexed(clause.fields);
+    clause.scored = static_cast<int>(query_.scored_clauses++);
+    return clause;
+  }
+
+  Clause Phrase(const Scope& scope) {
+    const std::string_view quoted = Quoted();
+    if (quoted.empty()) return TextClause(Kind::kTerm, scope, "");
+    Clause phrase{.kind = Kind::kPhrase};
+    ForEachWord(quoted, [&](std::string_view word) {
+      CountClause();
+      phrase.children.push_back(TextClause(Kind::kTerm, scope, std::string(word)));
+      return error_.ok();
+    });
+    return Simplify(std::move(phrase));
+  }
+
+  Clause Fuzzy(const Scope& scope) {
+    int edits = 0;
+    while (edits < 3 && TakeAdjacent("%")) ++edits;
+    Clause clause = TextClause(Kind::kFuzzy, scope, Word());
+    if (clause.text.size() > kFuzzyBytesMax) {
+      Fail(Refusal("A fuzzy word is limited to {} bytes", kFuzzyBytesMax));
+    }
+    clause.edits = edits;
+    Expect(std::string(static_cast<size_t>(edits), '%'));
+    return clause;
+  }
+
+  Clause Tags(const Scope& scope) {
+    const Field& field = OnlyField(scope, FieldType::kTag);
+    Clause any{.kind = Kind::kOr};
+    do {
+      CountClause();
+      const bool star_before = Take("*");
+      std::string tag = Tag();
+      const Kind kind = KindOfPattern(star_before, Take("*"));
+      if (!field.case_sensitive) ToLowerCase(&tag);
+      if (tag.empty()) CheckEmptyIsIndexed(scope);
+      any.children.push_back({.kind = kind, .fields = scope, .text = std::move(tag)});
+    } while (Take("|"));
+    Expect("}");
+    return Simplify(std::move(any));
+  }
+
+  // Unlike RediSearch, this accepts any unescaped punctuation that is not ambiguous.
+  std::string Tag() {
+    if (Take("$")) return std::string(Parameter());
+    if (TakeAdjacent("''")) return "";
+    if (rest_.starts_with("w'")) Fail(Unsupported("The wildcard pattern w'...'"));
+    const bool quoted = Take("\"");
+    std::string tag;
+    size_t size = 0;  // Without the spaces at its end.
+    while (!rest_.empty() && !AtAnyOf(quoted ? "\"" : "{}|*")) {
+      const bool escaped = rest_[0] == '\\' && rest_.size() > 1 && !IsWordByte(rest_[1]);
+      if (escaped || rest_.starts_with("\\_")) rest_.remove_prefix(1);
+      tag.push_back(rest_[0]);
+      if (quoted || escaped || !IsSpace(rest_[0])) size = tag.size();
+      rest_.remove_prefix(1);
+    }
+    if (quoted ? !Take("\"") : size == 0) FailSyntax();
+    tag.resize(size);
+    return tag;
+  }
+
+  // --- numbers and locations ---
+
+  // Returns an inclusive bound. `inwards` is the infinity towards which the range extends.
+  double Bound(double inwards) {
+    Take(",");
+    bool exclusive = Take("(");
+    const std::string text = Value();
+    const bool parameter_is_exclusive = text.starts_with('(');
+    exclusive |= parameter_is_exclusive;
+    const double bound = ToNumber(text.substr(parameter_is_exclusive), -kUnbounded, kUnbounded);
+    return exclusive ? std::nextafter(bound, inwards) : bound;
+  }
+
+  Clause Comparison(const Scope& scope) {
+    const bool equal = Take("==");
+    const bool unequal = !equal && Take("!=");
+    const bool less = !equal && !unequal && Take("<");
+    if (!equal && !unequal && !less) Expect(">");
+    const bool inclusive = equal || unequal || TakeAdjacent("=");
+    OnlyField(scope, FieldType::kNumeric);
+    double bound = Number(-kUnbounded, kUnbounded);
+    if (!inclusive) bound = std::nextafter(bound, less ? -kUnbounded : kUnbounded);
+    Clause range{.kind = Kind::kRange, .fields = scope, .min = bound, .max = bound};
+    if (less) {
+      range.min = -kUnbounded;
+    } else if (!equal && !unequal) {
+      range.max = kUnbounded;
+    }
+    return unequal ? Wrap(Kind::kNot, std::move(range)) : range;
+  }
+
+  Clause Bracketed(const Scope& scope) {
+    Clause clause{.fields = scope};
+    if (TakeKeyword("VECTOR_RANGE")) {
+      const Field& field = OnlyField(scope, FieldType::kVector);
+      clause.kind = Kind::kVectorRange;
+      clause.radius = Number(0, kUnbounded);
+      clause.vector = Vector(field);
+    } else if (!scope.empty() && schema_.fields[scope[0]].type == FieldType::kGeo) {
+      OnlyField(scope, FieldType::kGeo);
+      clause.kind = Kind::kRadius;
+      clause.longitude = Number(-180, 180);
+      clause.latitude = Number(-90, 90);
+      clause.radius = Number(0, kUnbounded);
+      clause.radius *= MetersPerUnit();
+    } else {
+      OnlyField(scope, FieldType::kNumeric);
+      clause.kind = Kind::kRange;
+      clause.min = Bound(kUnbounded);
+      SkipSpaces();
+      clause.max = AtAnyOf("]") ? clause.min : Bound(-kUnbounded);
+    }
+    Expect("]");
+    return clause;
+  }
+
+  double MetersPerUnit() {
+    const std::string unit = Keyword(Value());
+    for (const auto& [name, meters] : kMetersPerUnit) {
+      if (name == unit) return meters;
+    }
+    Fail(Refusal("Invalid GeoFilter unit"));
+    return 1;
+  }
+
+  // --- vectors and attributes ---
+
+  std::vector<float> Vector(const Field& field) {
+    Expect("$");
+    const std::string_view blob = Parameter();
+    std::vector<float> vector(field.vector.dimensions);
+    if (blob.size() != vector.size() * sizeof(float)) {
+      Fail(
+          Refusal("Error parsing vector similarity query: query vector blob size ({}) does not "
+                  "match index's expected size ({}).",
+                  blob.size(), vector.size() * sizeof(float)));
+    }
+    if (!error_.ok()) return {};
+    std::memcpy(vector.data(), blob.data(), blob.size());
+    if (!std::ranges::all_of(vector, [](float x) { return std::isfinite(x); })) {
+      Fail(Refusal("Error parsing vector similarity query: the vector is not finite"));
+    }
+    if (field.vector.metric == Metric::kCosine) Normalize(vector);
+    return vector;
+  }
+
+  void ParseNearest() {
+    Expect("[");
+    if (!TakeKeyword("KNN")) FailSyntax();
+    const size_t k = Count(kResultsMax);
+    Expect("@");
+    const uint16_t position = FieldName();
+    const Field& field = OnlyField({position}, FieldType::kVector);
+    YieldDistance({.kind = Kind::kVectorRange,
+                   .fields = {position},
+                   .radius = kUnbounded,
+                   .vector = Vector(field)},
+                  "__" + field.name + "_score");
+    query_.nearest = {.k = k, .ef_runtime = field.vector.ef_runtime};
+    const auto option = [&](const std::string& name) {
+      if (name == "AS" || name == "YIELD_DISTANCE_AS") {
+        query_.distance_name = Value();
+      } else if (name == "EF_RUNTIME") {
+        query_.nearest->ef_runtime = Count(kEfRuntimeMax);
+      } else if (name == "EPSILON" || name == "HYBRID_POLICY" || name == "BATCH_SIZE") {
+        Value();  // These are hints for a plan, which Kiwi chooses for each segment.
+      } else {
+        Fail(Unsupported("The KNN option " + name));
+      }
+    };
+    while (error_.ok() && !Take("]")) option(Keyword(Name()));
+    if (TakeAttributesStart()) Attributes(option);
+  }
+
+  void YieldDistance(Clause range, std::string name) {
+    if (query_.distance) Fail(Unsupported("More than one distance in a query"));
+    query_.distance = std::move(range);
+    query_.distance_name = std::move(name);
+  }
+
+  bool TakeAttributesStart() {
+    const std::string_view before = rest_;
+    if (Take("=>") && Take("{")) return true;
+    rest_ = before;
+    return false;
+  }
+
+  // `read_value` gets each name in upper case.
+  void Attributes(FunctionRef<void(const std::string& name)> read_value) {
+    while (error_.ok() && !Take("}")) {
+      Expect("$");
+      const std::string name = Keyword(Name());
+      Expect(":");
+      read_value(name);
+      Take(";");
+    }
+  }
+
+  void ClauseAttribute(const std::string& name, Clause* clause) {
+    if (name == "WEIGHT") {
+      clause->weight = Number(0, kWeightMax);
+    } else if (clause->kind == Kind::kVectorRange && name == "YIELD_DISTANCE_AS") {
+      YieldDistance(*clause, Value());
+    } else if (clause->kind == Kind::kVectorRange && name == "EPSILON") {
+      Value();  // Ranges are exact.
+    } else {
+      Fail(Unsupported("The attribute $" + AsciiLower(name)));
+    }
+  }
+
+  const Schema& schema_;
+  const std::string_view text_;
+  std::string_view rest_;
+  const Parameters& parameters_;
+  const bool verbatim_;
+  Query query_;
+  Status error_;
+  size_t bytes_ = 0;
+  size_t clauses_ = 0;
+};
+
+}  // namespace
+
+void Normalize(std::span<float> vector) {
+  double squares = 0;
+  for (const float x : vector) squares += double{x} * x;
+  if (squares == 0) return;
+  const double length = std::sqrt(squares);
+  for (float& x : vector) x = static_cast<float>(x / length);
+}
+
+Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Parameters& parameters,
+                         bool verbatim) {
+  return QueryParser(schema, text, parameters, verbatim).Parse();
+}
+
+}  // namespace kiwi::search
