@@ -150,6 +150,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                  &path.recorder, datadir::PlaceOf(options.engine).log_path,
                  [this](metrics::Report& out) { AddStats(out); }),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
+      search(&engine->keyspace(), &path.access, engine->disk().path()),
       debug(local_node()),
       reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {
@@ -172,6 +173,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .path = &path,
           .membership = &membership,
           .backups = &backups,
+          .search = &search,
           .faults = hooks.faults,
           .components = this,
           .counters = &stats,

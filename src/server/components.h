@@ -32,6 +32,7 @@
 #include "request/memory/reclaimer.h"
 #include "request/request_path.h"
 #include "request/stats.h"
+#include "search/node/service.h"
 #include "server/acceptor.h"
 #include "server/conditions.h"
 #include "server/cron.h"
@@ -119,6 +120,7 @@ struct Components {
   monitoring::Services monitoring;
   ApplyDispatcher apply_dispatcher;
 
+  search::Service search;
   DebugPauses debug;
   memory::Reclaimer reclaimer;
   memory::Defragmenter defragmenter;

@@ -178,6 +178,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   const bool failed = !saved.ok() && saved.code() != StatusCode::kFailedPrecondition;
   out.Check(kSaveFailed,
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
+  parts_.search.CheckConditions(out);
   parts_.recovery_job.CheckConditions(out);
   shards::CheckShardConditions(parts_.view.sharding, out);
 }

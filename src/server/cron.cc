@@ -40,6 +40,7 @@ void Cron::Tick() {
     parts_.path.blocked.ResumeIf(
         [this](const request::Batch& b) { return !parts_.path.admission.Serves(b); });
   parts_.path.slot_waits.EndOverdue();
+  parts_.search.Tick();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
   if (parts_.engine->node().poison().TakeRetry()) parts_.hooks.request_restart();
   parts_.membership.Tick();

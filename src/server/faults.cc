@@ -161,6 +161,10 @@ Status Faults::SetNodeFault(const FaultOrder& order, bool on) {
     clock_.SetDriftPercent(static_cast<int>(amount));
     return {};
   }
+  if (order.kind == "stale-index" || order.kind == "stalled-indexer") {
+    (order.kind == "stale-index" ? fault::g_stale_index : fault::g_stalled_indexer) = on;
+    return {};
+  }
   if (fault_fs_ == nullptr) return NeedsFaultInjectionFs(order.kind);
   storage::FileFaults& disk = fault_fs_->faults();
   if (order.kind == "fsync-error") {
@@ -305,6 +309,8 @@ constexpr FaultKind kKinds[] = {
     {"slow-disk", false, "ms", 0, 60'000},
     {"clock-skew", false, "ms", -kYearMs, kYearMs},
     {"clock-drift", false, "percent", -90, 900},
+    {"stale-index", false, ""},
+    {"stalled-indexer", false, ""},
 };
 
 void ReplyStatus(Context& ctx, const Status& status) {

@@ -170,6 +170,7 @@ Status Server::StartComponents() {
     return {StatusCode::kInvalidArgument,
             "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
   }
+  parts_.search.Start();
   if (!listens) KIWI_RETURN_IF_ERROR(MeetPeers(parts_));
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.recovery_job.Start());
@@ -233,6 +234,7 @@ void Server::Stop() {
   parts_.path.replica_waits.Stop();
   parts_.path.slot_waits.Stop();
   parts_.path.blocked.Stop();
+  parts_.search.Stop();
   while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }

@@ -182,6 +182,7 @@ void Components::AddStats(metrics::Report& out) {
   AddProcessStats(*this, out);
   AddCpuStats(out);
   AddModuleStats(out);
+  search.AddStats(out);
   options.tls->AddStats(engine->node().running_clock().UnixUs() / 1'000'000, out);
   autoscaler.AddStats(out);
   monitoring.memory.AddStats(out);

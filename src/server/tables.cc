@@ -27,6 +27,7 @@ namespace kiwi::commands {
   ROW(Hyperloglog)         \
   ROW(JsonRead)            \
   ROW(JsonWrite)           \
+  ROW(Search)              \
   ROW(Generic)             \
   ROW(Expire)              \
   ROW(Scan)                \

@@ -42,8 +42,9 @@ class Catalog {
   std::shared_ptr<Index> Find(std::string_view name) const;
   std::vector<std::string> Names() const;  // Sorted.
   bool empty() const { return by_name_.empty(); }
-  // Queues the key in each index that covers it. Its stripe must be held exclusively.
-  void Queue(uint16_t slot, std::string_view key);
+  // Queues the key in each index that covers it. Its stripe must be held exclusively. Returns true
+  // if a build has restarted.
+  bool Queue(uint16_t slot, std::string_view key);
 
   // --- these need no stripe ---
   // Returns the indexes that can be built, which are all but the disabled ones.

@@ -1,8 +1,8 @@
 // One search index on this node: a view of immutable segments, and the keys that the view lacks.
 //
-// The invariant: a key's entry in the view is current, or the key is queued, or the scan that builds
-// the index has not published the key yet. A key stays queued until the view that has its change is
-// published. A query therefore finds every change either in the view or in the queue.
+// The invariant: a key's entry in the view is current, or the key is queued, or the scan that
+// builds the index has not published the key yet. A key stays queued until the view that has its
+// change is published. A query therefore finds every change either in the view or in the queue.
 #pragma once
 
 #include <atomic>
@@ -123,8 +123,8 @@ class Index {
 
   // --- for the applier, which holds the key's stripe, or all stripes, exclusively ---
   // Queues a changed key, unless the scan has yet to reach it. If the queues have grown too large,
-  // restarts the build instead.
-  void Queue(uint16_t slot, std::string_view key) KIWI_EXCLUDES(mu_);
+  // restarts the build instead, and returns true.
+  bool Queue(uint16_t slot, std::string_view key) KIWI_EXCLUDES(mu_);
   // Discards the view and the queue, so that the index is built again.
   void Restart() KIWI_EXCLUDES(mu_);
   // Discards the view and the queue for good. Queue must not be called afterwards.
@@ -183,7 +183,8 @@ class Index {
   const keyspace::Keyspace& keyspace_;
   Backlog& backlog_;
 
-  // Held while the next view is derived from the current one. The applier and queries never take it.
+  // Held while the next view is derived from the current one. The applier and queries never take
+  // it.
   Mutex edit_mu_;
   mutable Mutex mu_;
   std::shared_ptr<const View> view_ KIWI_GUARDED_BY(mu_);

@@ -29,6 +29,8 @@ struct QueryOptions {
   int64_t deadline_ns = 0;  // Monotonic. The query fails with kAborted if it works past it.
   // Receives the keys that have expired since the last entry, as in any read. May be null.
   keyspace::DueKeys* due = nullptr;
+  // The caller's access, if it holds all stripes. Its time is then that of the query.
+  const keyspace::AccessContext* held = nullptr;
   // Asks for the input of MakePage instead of the page: the best Request::depth() hits, and the
   // number of all matches. The answers of several shards can be merged in that form.
   bool for_merging = false;

@@ -1,0 +1,228 @@
+// FT.CREATE, FT.DROPINDEX, FT.SEARCH, FT.INFO and FT._LIST.
+//
+// All but FT._LIST are detached calls (commands/core/detached.h). Inside a transaction or a script
+// they hold all stripes instead, and cannot wait.
+
+#include <algorithm>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "commands/acl/users.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/detached.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "commands/shared_state.h"
+#include "keyspace/feature_level.h"
+#include "keyspace/slot_states.h"
+#include "request/internal_write.h"
+#include "request/request_path.h"
+#include "search/language/request.h"
+#include "search/language/schema.h"
+#include "search/node/catalog.h"
+#include "search/node/deletion.h"
+#include "search/node/replies.h"
+#include "search/node/service.h"
+
+namespace kiwi::commands {
+namespace {
+
+using IndexRef = std::shared_ptr<search::Index>;
+
+// Programs match these texts.
+constexpr std::string_view kUnknownIndex = "Unknown index name";
+constexpr std::string_view kIndexExists = "Index already exists";
+
+constexpr size_t kIndexNameBytesMax = 1024;
+// A query that holds all stripes stops every write meanwhile.
+constexpr int64_t kLockedQueryMsMax = 1000;
+
+// Returns false, after replying, unless the user may access all keys that the index can cover. So
+// the answer does not depend on which of them exist.
+bool RequireKeys(Context& ctx, std::string_view command, const search::Index& index,
+                 uint16_t key_flags) {
+  const acl::AclPermissions& permissions = ctx.session->user().permissions;
+  if (permissions.unrestricted() ||
+      permissions.AllowsPrefixes(*CommandTable::Get().FindByName(command), ctx.args, /*db=*/0,
+                                 index.schema()->prefixes, key_flags)) {
+    return true;
+  }
+  ctx.reply.Error("NOPERM No permissions to access all keys of the index");
+  return false;
+}
+
+// --- definitions ---
+
+// Runs kIndexCommand, and replies with its result.
+void ChangeDefinition(Context& ctx, const std::vector<std::string>& change) {
+  const std::vector<std::string_view> args(change.begin(), change.end());
+  if (ctx.detached != nullptr)
+    return void(ctx.reply.buffer() += ctx.server->keyspace->Write(0, args));
+  if (ctx.keyspace.slots().sharded())
+    return ctx.reply.Error("ERR with shards, a transaction or script cannot change an index");
+  Context inner = ctx;
+  inner.args = args;
+  CommandTable::Get().Find(args)->spec->handler(inner);
+}
+
+void FtCreate(Context& ctx) {
+  const std::string_view name = ctx.args[1];
+  if (ctx.db.index() != 0) return ctx.reply.Error("Cannot create index on db != 0");
+  if (name.size() > kIndexNameBytesMax)
+    return ctx.reply.Error("ERR the name of an index may have at most 1024 bytes");
+  // Some programs try to create their indexes before every write, so spare them the log.
+  if (ctx.detached != nullptr && ctx.session->consistency().level == ReadLevel::kLinearizable &&
+      ctx.server->search->Find(name) != nullptr) {
+    return ctx.reply.Error(kIndexExists);
+  }
+  const auto schema = search::ParseSchema(ctx.args.subspan(2));
+  if (!schema.ok()) return ctx.reply.Error(schema.status().message());
+  ChangeDefinition(
+      ctx, {std::string(kIndexCommand), std::string(name), search::EncodeDefinition(**schema)});
+}
+
+// Returns false, after replying, if not all documents were deleted.
+bool DeleteIndexedKeys(Context& ctx) {
+  const auto fail = [&ctx](std::string_view error) {
+    ctx.reply.Error(error);
+    return false;
+  };
+  if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
+  const IndexRef index = ctx.server->search->Find(ctx.args[1]);
+  if (index == nullptr) return fail(kUnknownIndex);
+  if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
+  if (index->schema()->fields.empty()) return fail(index->Observe(0).fault.message());
+  for (uint64_t cursor = 0;;) {
+    const request::WriteResult step = request::ExecuteInternalWrite(
+        ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));
+    if (!step.ok()) return fail(step.status().message());
+    if ((cursor = step->count) == 0) return true;
+  }
+}
+
+// The definition goes last, so that an interrupted DD can be repeated.
+void FtDropIndex(Context& ctx) {
+  const bool deletes = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "dd");
+  if (ctx.args.size() > 2 && !deletes) return ctx.reply.Error(kSyntaxError);
+  if (deletes && !DeleteIndexedKeys(ctx)) return;
+  ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(ctx.args[1])});
+}
+
+void FtList(Context& ctx) {
+  const std::vector<std::string> names = ctx.server->search->Names();
+  ctx.reply.Set(names.size());
+  for (const std::string& name : names) ctx.reply.Bulk(name);
+}
+
+// --- queries ---
+
+// Runs `query` on this node. If the index is not ready, suspends the call until its timeout.
+// Replies with any error.
+void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
+              FunctionRef<Status(const search::QueryOptions&)> query) {
+  uint64_t version = 0;
+  search::QueryOptions options{.due = ctx.db.access().due, .busy_version = &version};
+  if (ctx.detached != nullptr) {
+    options.deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs;
+  } else {
+    options.deadline_ns =
+        SystemClock().MonotonicNs() + std::min(timeout_ms, kLockedQueryMsMax) * kNsPerMs;
+    options.held = &ctx.db.access();
+  }
+  const Status status = query(options);
+  if (status.ok()) return;
+  if (status.code() != StatusCode::kBusy || ctx.detached == nullptr ||
+      SystemClock().MonotonicNs() >= options.deadline_ns) {
+    return ctx.reply.Error(status.message());
+  }
+  ctx.detached->suspend = [service = ctx.server->search, index, version](auto resume) {
+    service->Await(*index, version, std::move(resume));
+  };
+}
+
+void FtSearch(Context& ctx) {
+  search::Service& service = *ctx.server->search;
+  const IndexRef index = service.Find(ctx.args[1]);
+  if (index == nullptr) {
+    return ctx.reply.Error(std::string(ctx.args[1].substr(0, kIndexNameBytesMax)) +
+                           ": no such index");
+  }
+  if (!RequireKeys(ctx, "ft.search", *index, kKeyAccess)) return;
+  const Result<search::Request> request =
+      search::ParseRequest(index->schema(), ctx.args.subspan(2));
+  if (!request.ok()) return ctx.reply.Error(request.status().message());
+  RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) {
+    const Result<search::Answer> answer = service.Search(*index, *request, options);
+    if (answer.ok()) search::ReplyAnswer(*request, *answer, ctx.reply);
+    return answer.status();
+  });
+}
+
+void FtInfo(Context& ctx) {
+  search::Service& service = *ctx.server->search;
+  const IndexRef index = service.Find(ctx.args[1]);
+  if (index == nullptr) return ctx.reply.Error(kUnknownIndex);
+  if (!RequireKeys(ctx, "ft.info", *index, kKeyAccess)) return;
+  RunQuery(ctx, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
+    const Result<search::IndexInfo> info = service.Describe(*index, options);
+    if (info.ok()) search::ReplyInfo(index->name(), *index->schema(), *info, ctx.reply);
+    return info.status();
+  });
+}
+
+// A millisecond of work, which also moves a script that searches off a net loop.
+Cost CostOfSearch(const Command&, Args, const keyspace::Db&) { return {.work = 200'000}; }
+
+constexpr CommandTraits kQueryTraits = {.feature_level = keyspace::kSearchLevel,
+                                        .detached = true,
+                                        .determinism = Determinism::kNever,
+                                        .cost = CostOfSearch};
+constexpr CommandTraits kDefinitionTraits = {
+    .feature_level = keyspace::kSearchLevel, .detached = true, .cost = CostOfSearch};
+
+constexpr CommandSpec kSearchCommands[] = {
+    Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
+         {"", "8.0.0", "O(N) where N is the number of indexes", "Lists the search indexes."},
+         {.feature_level = keyspace::kSearchLevel,
+          .determinism = Determinism::kNever,
+          .cost = CostOfSearch}),
+    Spec("ft.create", FtCreate, -2, kWrite | kDenyOom | kAllStripes, kNoKeys,
+         {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
+          "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "
+          "VECTOR) [option...])...",
+          "8.0.0", "O(N) where N is the number of keys, in the background",
+          "Creates a search index over hashes or JSON documents."},
+         kDefinitionTraits),
+    Spec("ft.dropindex", FtDropIndex, -2, kWrite | kAllStripes, kNoKeys,
+         {"index [DD]", "8.0.0", "O(1), or with DD O(N) where N is the number of keys",
+          "Removes a search index, and with DD also its documents."},
+         kDefinitionTraits),
+    Spec("ft.info", FtInfo, 2, kReadOnly | kAllStripes, kNoKeys,
+         {"index", "8.0.0", "O(N) where N is the number of documents",
+          "Returns the definition and the state of a search index."},
+         kQueryTraits),
+    Spec("ft.search", FtSearch, -3, kReadOnly | kAllStripes, kNoKeys,
+         {"index query [NOCONTENT] [VERBATIM] [WITHSCORES] [WITHSORTKEYS] [SCORER scorer] "
+          "[RETURN count (field [AS name])...] [SORTBY field [ASC | DESC]] [LIMIT offset count] "
+          "[PARAMS count (name value)...] [TIMEOUT milliseconds] [DIALECT dialect]",
+          "8.0.0", "O(N) where N is the number of documents that the query's parts match",
+          "Returns the documents that match a query."},
+         kQueryTraits),
+    Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -4,
+         kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "8.0.0", "O(1)", "Deletes some documents of a search index."},
+         {.feature_level = keyspace::kSearchLevel, .events = {'g', "del", EventRule::kRemoves}}),
+};
+
+}  // namespace
+
+Family SearchCommands() { return {Group::kSearch, kSearchCommands}; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,169 @@
+#include "search/node/catalog.h"
+
+#include <algorithm>
+#include <fstream>
+#include <iterator>
+#include <utility>
+
+#include "base/fields.h"
+#include "base/log.h"
+#include "commands/shared_state.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::search {
+namespace {
+
+std::optional<std::string> TakeCrashNote(const std::string& path) {
+  std::ifstream file(path, std::ios::binary);
+  if (!file) return std::nullopt;
+  std::string name(std::istreambuf_iterator<char>(file), {});
+  if (const Status removed = storage::RemoveAll(path); !removed.ok())
+    KIWI_LOG(kWarn, "cannot remove the note of a crash error=\"{}\"", removed.message());
+  return name;
+}
+
+}  // namespace
+
+std::string EncodeDefinition(const Schema& schema) { return Encode(PrintSchema(schema)); }
+
+Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text) {
+  const auto args = Decode<std::vector<std::string_view>>(text);
+  if (!args) return Status(StatusCode::kCorruption, "malformed bytes");
+  return ParseSchema(*args);
+}
+
+Catalog::Catalog(keyspace::Keyspace* keyspace, std::string crash_path)
+    : keyspace_(*keyspace),
+      crash_path_(std::move(crash_path)),
+      crashed_(TakeCrashNote(crash_path_)),
+      enabled_(std::make_shared<const Indexes>()) {}
+
+void Catalog::Follow(std::string_view name) {
+  Update(name);
+  Publish();
+}
+
+void Catalog::FollowAll() {
+  std::vector<std::string> names = Names();
+  keyspace_.records().ForEach(commands::kIndexRecords, [&](std::string_view record, const auto&) {
+    names.emplace_back(record.substr(commands::kIndexRecords.size()));
+  });
+  for (const std::string& name : names) Update(name);
+  Publish();
+}
+
+void Catalog::Update(std::string_view name) {
+  keyspace::Records::Text definition =
+      keyspace_.records().Find(std::string(commands::kIndexRecords).append(name));
+  if (const auto known = by_name_.find(name); known != by_name_.end()) {
+    if (definition != nullptr && *definition == *known->second.definition) return;
+    Close(known->second);
+    by_name_.erase(known);
+  }
+  if (definition != nullptr) by_name_.emplace(name, Open(name, std::move(definition)));
+}
+
+Catalog::Entry Catalog::Open(std::string_view name, keyspace::Records::Text definition) {
+  Entry entry{.definition = std::move(definition)};
+  Result<std::shared_ptr<const Schema>> schema = DecodeDefinition(*entry.definition);
+  std::string why;
+  if (!schema.ok()) {
+    why = "its definition cannot be read: " + std::string(schema.status().message());
+    schema = std::make_shared<const Schema>(Schema{.prefixes = {""}});
+  } else if (crashed_ == name) {
+    why = "the node's last run crashed while indexing it";
+  }
+  entry.index = std::make_shared<Index>(std::string(name), *schema, &keyspace_, &backlog_);
+  if (why.empty()) {
+    for (const std::string& prefix : (*schema)->prefixes)
+      by_prefix_.emplace(prefix, entry.index.get());
+    return entry;
+  }
+  KIWI_LOG(kError, "a search index is disabled index=\"{}\" reason=\"{}\"", name, why);
+  entry.disabled = {StatusCode::kUnavailable,
+                    "ERR the index " + std::string(name) + " is disabled, because " + why};
+  entry.index->SetFault(entry.disabled);
+  return entry;
+}
+
+void Catalog::Close(const Entry& entry) {
+  for (const std::string& prefix : entry.index->schema()->prefixes) {
+    const auto [begin, end] = by_prefix_.equal_range(prefix);
+    const auto own =
+        std::find_if(begin, end, [&](const auto& p) { return p.second == entry.index.get(); });
+    if (own != end) by_prefix_.erase(own);
+  }
+  entry.index->Drop();
+  MutexLock lock(mu_);
+  dropped_.push_back(entry.index);
+}
+
+void Catalog::Publish() {
+  Indexes enabled;
+  Status disabled;
+  for (const auto& [name, entry] : by_name_) {
+    if (entry.disabled.ok()) {
+      enabled.push_back(entry.index);
+    } else {
+      disabled = entry.disabled;
+    }
+  }
+  MutexLock lock(mu_);
+  enabled_ = std::make_shared<const Indexes>(std::move(enabled));
+  disabled_ = std::move(disabled);
+}
+
+std::shared_ptr<Index> Catalog::Find(std::string_view name) const {
+  const auto found = by_name_.find(name);
+  return found == by_name_.end() ? nullptr : found->second.index;
+}
+
+std::vector<std::string> Catalog::Names() const {
+  std::vector<std::string> names;
+  names.reserve(by_name_.size());
+  for (const auto& [name, entry] : by_name_) names.push_back(name);
+  return names;
+}
+
+// Goes backwards from the key through the sorted prefixes. After one that does not match, only the
+// beginning that it shares with the key can still have a match.
+bool Catalog::Queue(uint16_t slot, std::string_view key) {
+  bool restarted = false;
+  for (auto next = by_prefix_.upper_bound(key); next != by_prefix_.begin();) {
+    const auto& [prefix, index] = *--next;
+    if (key.starts_with(prefix)) {
+      restarted |= index->Queue(slot, key);
+    } else if (next != by_prefix_.begin()) {
+      next = by_prefix_.upper_bound({key.begin(), std::ranges::mismatch(key, prefix).in1});
+    }
+  }
+  return restarted;
+}
+
+std::shared_ptr<const Indexes> Catalog::enabled() const {
+  MutexLock lock(mu_);
+  return enabled_;
+}
+
+Status Catalog::disabled() const {
+  MutexLock lock(mu_);
+  return disabled_;
+}
+
+void Catalog::FreeDropped() {
+  Indexes dropped;
+  {
+    MutexLock lock(mu_);
+    dropped.swap(dropped_);
+  }
+  for (const std::shared_ptr<Index>& index : dropped) index->FreeDiscarded();
+}
+
+void Catalog::ChargeMemory() {
+  MutexLock lock(mu_);
+  uint64_t bytes = 0;
+  for (const std::shared_ptr<Index>& index : *enabled_) bytes += index->bytes();
+  keyspace_.set_index_bytes(bytes);
+}
+
+}  // namespace kiwi::search

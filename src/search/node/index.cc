@@ -1,0 +1,268 @@
+#include "search/node/index.h"
+
+#include <algorithm>
+#include <limits>
+#include <span>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/log.h"
+#include "keyspace/change.h"
+
+namespace kiwi::search {
+namespace {
+
+constexpr uint64_t kBacklogBytesMax = uint64_t{64} << 20;
+constexpr size_t kErrorKeyBytesMax = 1024;
+
+uint64_t QueuedBytes(std::string_view key) {
+  constexpr uint64_t kEntryBytes = 64;
+  return kEntryBytes + key.size();
+}
+
+void RemoveEmptyParts(View* view) {
+  std::erase_if(*view, [](const Part& part) { return part.live() == 0; });
+}
+
+}  // namespace
+
+// --- Part ---
+
+Part::Part(std::shared_ptr<const Segment> built) : segment(std::move(built)) {
+  auto bits = std::make_shared<SlotBits>();
+  for (DocId doc = 0; doc < segment->size(); ++doc) bits->set(segment->slot(doc));
+  slots = std::move(bits);
+}
+
+size_t Part::live_bytes() const {
+  const size_t bytes = segment->memory_bytes() + (graphs != nullptr ? graphs->memory_bytes() : 0);
+  return live() == 0 ? 0 : bytes / segment->size() * live();
+}
+
+void Part::Kill(const std::vector<DocId>& docs) {
+  if (docs.empty()) return;
+  auto bits = std::make_shared<Bitmap>(dead != nullptr ? *dead : Bitmap(segment->size()));
+  for (const DocId doc : docs) bits->Add(doc);
+  dead_count += docs.size();
+  const std::span<const DocId> due = segment->DueAt(std::numeric_limits<int64_t>::max());
+  while (dead_due < due.size() && bits->Has(due[dead_due])) ++dead_due;
+  dead = std::move(bits);
+}
+
+// --- Index ---
+
+Index::Index(std::string name, std::shared_ptr<const Schema> schema,
+             const keyspace::Keyspace* keyspace, Backlog* backlog)
+    : name_(std::move(name)),
+      schema_(std::move(schema)),
+      keyspace_(*keyspace),
+      backlog_(*backlog),
+      view_(std::make_shared<const View>()) {}
+
+bool Index::Queue(uint16_t slot, std::string_view key) {
+  MutexLock lock(mu_);
+  const bool scanned =
+      slot < scan_.slot || (slot == scan_.slot && ScanHasPassed(keyspace_, scan_.cursor, key));
+  if (!scanned || queued_.contains(key)) return false;
+  if (backlog_.bytes > kBacklogBytesMax && !queued_.empty()) {
+    KIWI_LOG(kWarn,
+             "building a search index again, because too many keys have changed index=\"{}\"",
+             name_);
+    Discard();
+    return true;
+  }
+  queued_.emplace(key);
+  backlog_.bytes += QueuedBytes(key);
+  ++backlog_.queued;
+  return false;
+}
+
+void Index::Restart() {
+  MutexLock lock(mu_);
+  Discard();
+}
+
+void Index::Drop() {
+  {
+    MutexLock lock(mu_);
+    Discard();
+    dropped_ = true;
+  }
+  ResumeAll();
+}
+
+void Index::Discard() {
+  ++epoch_;
+  if (!view_->empty()) discarded_.push_back(Install({}));
+  Finish(std::exchange(queued_, {}));
+  Finish(std::exchange(taken_, {}));
+  scan_ = {};
+  built_ = false;
+  failures_ = {};
+}
+
+void Index::Finish(const Keys& keys) {
+  uint64_t bytes = 0;
+  for (const std::string& key : keys) bytes += QueuedBytes(key);
+  backlog_.bytes -= bytes;
+  backlog_.finished += keys.size();
+}
+
+std::shared_ptr<const View> Index::Install(View view) {
+  size_t bytes = 0;
+  for (const Part& part : view) bytes += part.live_bytes();
+  bytes_ = bytes;
+  return std::exchange(view_, std::make_shared<const View>(std::move(view)));
+}
+
+Index::State Index::Observe(size_t queued_max) const {
+  MutexLock lock(mu_);
+  State state{
+      .fault = fault_, .built = built_, .dropped = dropped_, .version = version_, .view = view_};
+  if (queued_.size() + taken_.size() > queued_max) return state;
+  std::vector<std::string>& keys = state.queued.emplace(queued_.begin(), queued_.end());
+  for (const std::string& key : taken_) {
+    if (!queued_.contains(key)) keys.push_back(key);
+  }
+  return state;
+}
+
+void Index::Await(uint64_t version, std::function<void()> resume) {
+  {
+    MutexLock lock(mu_);
+    if (!dropped_ && (version == version_ || !built_)) return waiting_.push_back(std::move(resume));
+  }
+  resume();
+}
+
+void Index::ResumeAll() {
+  std::vector<std::function<void()>> all;
+  {
+    MutexLock lock(mu_);
+    all.swap(waiting_);
+  }
+  for (const std::function<void()>& resume : all) resume();
+}
+
+Index::Work Index::TakeWork(size_t keys_max) {
+  MutexLock lock(mu_);
+  Work work{.epoch = epoch_, .scan = scan_};
+  while (!queued_.empty() && work.keys.size() < keys_max)
+    work.keys.push_back(*taken_.insert(queued_.extract(queued_.begin())).position);
+  // The buckets of a long queue would otherwise stay allocated.
+  if (queued_.empty() && queued_.bucket_count() > 8 * keys_max) queued_ = Keys();
+  return work;
+}
+
+void Index::NoteScan(const Work& work) {
+  MutexLock lock(mu_);
+  if (work.epoch == epoch_) scan_ = work.scan;
+}
+
+void Index::NoteFailure(std::string_view key, const Status& error) {
+  MutexLock lock(mu_);
+  ++failures_.failures;
+  failures_.last_error = error.message();
+  failures_.last_error_key = key.substr(0, kErrorKeyBytesMax);
+}
+
+void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
+  MutexLock editing(edit_mu_);
+  View next = *view();
+  std::vector<DocId> replaced;
+  for (Part& part : next) {
+    replaced.clear();
+    for (const std::string& key : work.keys) {
+      const std::optional<DocId> doc = part.segment->Find(key);
+      if (doc && !part.IsDead(*doc)) replaced.push_back(*doc);
+    }
+    part.Kill(replaced);
+  }
+  if (segment != nullptr) next.emplace_back(std::move(segment));
+  RemoveEmptyParts(&next);
+
+  std::shared_ptr<const View> old;
+  Keys done;
+  {
+    MutexLock lock(mu_);
+    if (work.epoch != epoch_) return;
+    old = Install(std::move(next));
+    for (const std::string& key : work.keys) done.insert(taken_.extract(key));
+    Finish(done);
+    queued_.merge(taken_);
+    Finish(std::exchange(taken_, {}));  // These keys have been queued again meanwhile.
+    built_ = work.scan.ended();
+    ++version_;
+    published_ns_ = SystemClock().MonotonicNs();
+  }
+  if (work.scan.ended()) ResumeAll();
+}
+
+void Index::SetFault(Status fault) {
+  MutexLock lock(mu_);
+  fault_ = std::move(fault);
+}
+
+void Index::FreeDiscarded() {
+  std::vector<std::shared_ptr<const View>> views;
+  MutexLock lock(mu_);
+  views.swap(discarded_);
+}
+
+std::shared_ptr<const View> Index::view() const {
+  MutexLock lock(mu_);
+  return view_;
+}
+
+void Index::Replace(uint64_t epoch, const View& sources, std::shared_ptr<const Segment> merged) {
+  Part result(std::move(merged));
+  MutexLock editing(edit_mu_);
+  View next = *view();
+  std::vector<DocId> died;
+  for (const Part& source : sources) {
+    const auto now = std::ranges::find(next, source.segment, &Part::segment);
+    // A part leaves the view once all its documents are dead.
+    Bitmap dead = now == next.end()      ? Bitmap::Full(source.segment->size())
+                  : now->dead != nullptr ? *now->dead
+                                         : Bitmap(source.segment->size());
+    if (source.dead != nullptr) dead.Subtract(*source.dead);
+    dead.ForEach([&](DocId doc) {
+      if (const auto moved = result.segment->Find(source.segment->key(doc))) died.push_back(*moved);
+      return true;
+    });
+    if (now != next.end()) next.erase(now);
+  }
+  result.Kill(died);
+  next.push_back(std::move(result));
+  RemoveEmptyParts(&next);
+
+  std::shared_ptr<const View> old;
+  MutexLock lock(mu_);
+  if (epoch == epoch_) old = Install(std::move(next));
+}
+
+void Index::Attach(const Segment& segment, std::shared_ptr<const Graphs> graphs) {
+  MutexLock editing(edit_mu_);
+  MutexLock lock(mu_);
+  View next = *view_;
+  for (Part& part : next) {
+    if (part.segment.get() == &segment) part.graphs = graphs;
+  }
+  Install(std::move(next));
+}
+
+IndexInfo Index::Describe() const {
+  MutexLock lock(mu_);
+  IndexInfo info = failures_;
+  for (const Part& part : *view_) {
+    info.documents += part.live();
+    info.terms += part.segment->term_count();
+    info.records += part.segment->record_count();
+  }
+  info.bytes = bytes_;
+  info.segments = view_->size();
+  info.scanned_slots = built_ ? kSlotCount : std::min<uint64_t>(scan_.slot, kSlotCount - 1);
+  return info;
+}
+
+}  // namespace kiwi::search

@@ -1,0 +1,217 @@
+#include "search/node/service.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/clock.h"
+#include "commands/shared_state.h"
+
+namespace kiwi::search {
+namespace {
+
+using health::Severity;
+
+constexpr char kCrashFileName[] = "index-crash";
+constexpr int64_t kStopGraceNs = 1'000'000'000;
+
+constexpr health::Kind kIndexLoading = {"index-loading", Severity::kUnavailable, health::kUnready,
+                                        "wait, or drop the index with FT.DROPINDEX"};
+constexpr health::Kind kIndexBuilding = {"index-building", Severity::kWarning, health::kNoEffect,
+                                         "wait; FT.INFO shows the progress"};
+constexpr health::Kind kIndexFailed = {
+    "index-failed", Severity::kDegraded, health::kNoEffect,
+    "free memory if it is short; otherwise drop the index, or restart the node to try again"};
+
+// Describes the build of the first index that is neither built nor failed.
+std::string DescribeBuild(const Indexes& indexes) {
+  for (const std::shared_ptr<Index>& index : indexes) {
+    const Index::State state = index->Observe(0);
+    if (state.built || state.dropped || !state.fault.ok()) continue;
+    return fmt::format("queries wait for the search index {}, of which {} % are built",
+                       index->name(), index->Describe().scanned_slots * 100 / kSlotCount);
+  }
+  return {};
+}
+
+}  // namespace
+
+Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
+                 const std::string& data_dir)
+    : keyspace_(*keyspace),
+      access_(*access),
+      catalog_(keyspace, data_dir + "/" + kCrashFileName),
+      merger_(keyspace, &catalog_),
+      indexer_(keyspace, &catalog_, &merger_) {
+  keyspace_.records().AddListener(this);
+  OnRecordsReplaced();
+}
+
+void Service::Start() {
+  NoteLoading();
+  started_ = true;
+  if (!catalog_.enabled()->empty()) WakeThreads();
+}
+
+void Service::Stop() {
+  stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
+  indexer_.Stop();
+  merger_.Stop();
+  Tick();
+}
+
+void Service::Tick() {
+  const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
+  if (!indexes->empty() && !(indexer_.running() && merger_.running())) WakeThreads();
+  for (const std::shared_ptr<Index>& index : *indexes) index->ResumeAll();
+}
+
+// --- the applier ---
+
+void Service::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
+  if (!name.starts_with(commands::kIndexRecords)) return;
+  catalog_.Follow(name.substr(commands::kIndexRecords.size()));
+  OnCatalogChanged();
+}
+
+void Service::OnRecordsReplaced() {
+  const bool had_any = !catalog_.empty();
+  catalog_.FollowAll();
+  if (!had_any && catalog_.empty()) return;
+  OnCatalogChanged();
+  OnDocumentsReplaced();
+  NoteLoading();
+}
+
+void Service::OnCatalogChanged() {
+  keyspace_.set_document_listener(catalog_.empty() ? nullptr : this);
+  catalog_.ChargeMemory();
+  WakeThreads();
+}
+
+void Service::OnDocumentChanged(uint16_t slot, std::string_view key) { indexer_.Queue(slot, key); }
+
+void Service::OnDocumentsReplaced() {
+  for (const auto indexes = catalog_.enabled(); const std::shared_ptr<Index>& index : *indexes)
+    index->Restart();
+  OnCatalogChanged();
+}
+
+void Service::WakeThreads() {
+  if (!started_) return;
+  indexer_.Wake();
+  merger_.Wake();
+}
+
+// --- queries ---
+
+std::shared_ptr<Index> Service::Find(std::string_view name) const {
+  std::shared_ptr<Index> index;
+  access_.Read(0, keyspace::StripeSet::Of(0), [&](keyspace::Db&) { index = catalog_.Find(name); });
+  return index;
+}
+
+std::vector<std::string> Service::Names() const {
+  std::vector<std::string> names;
+  access_.Read(0, keyspace::StripeSet::Of(0), [&](keyspace::Db&) { names = catalog_.Names(); });
+  return names;
+}
+
+Result<Answer> Service::Search(Index& index, const Request& request, QueryOptions options) {
+  Result<Answer> answer = RunLocalQuery(access_, index, request, options, stop_ns_);
+  if (answer.status().code() != StatusCode::kBusy || stop_ns_ == INT64_MAX) return answer;
+  return Status(StatusCode::kUnavailable, std::string(answer.status().message()));
+}
+
+Result<IndexInfo> Service::Describe(Index& index, const QueryOptions& options) {
+  IndexInfo info = index.Describe();
+  info.pending_graphs = merger_.CountPending(index);
+  if (const Status fault = index.Observe(0).fault; !fault.ok()) {
+    info.last_error = fault.message();
+    return info;
+  }
+  constexpr std::string_view kCountAll[] = {"*", "LIMIT", "0", "0"};
+  KIWI_ASSIGN_OR_RETURN(const Request request, ParseRequest(index.schema(), kCountAll));
+  const Result<Answer> all = Search(index, request, options);
+  if (all.ok()) info.documents = all->total;
+  return all.ok() || info.building() ? Result<IndexInfo>(std::move(info)) : all.status();
+}
+
+void Service::Await(Index& index, uint64_t version, std::function<void()> resume) {
+  index.Await(version, std::move(resume));
+  if (stop_ns_ != INT64_MAX) Tick();  // No later Tick is sure to come.
+}
+
+// --- health and statistics ---
+
+void Service::NoteLoading() {
+  const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
+  MutexLock lock(mu_);
+  loading_.assign(indexes->begin(), indexes->end());
+}
+
+void Service::CheckConditions(health::ConditionList& out) {
+  Indexes loading;
+  {
+    MutexLock lock(mu_);
+    std::erase_if(loading_, [&loading](const std::weak_ptr<Index>& weak) {
+      std::shared_ptr<Index> index = weak.lock();
+      if (index == nullptr || index->Observe(0).built) return true;
+      loading.push_back(std::move(index));
+      return false;
+    });
+  }
+  const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
+  const bool unready = out.Check(kIndexLoading, DescribeBuild(loading));
+  out.Check(kIndexBuilding, unready ? "" : DescribeBuild(*indexes), {.after_ms = 1000});
+  Status fault = catalog_.disabled();
+  for (const std::shared_ptr<Index>& index : *indexes) {
+    if (fault.ok()) fault = index->Observe(0).fault;
+  }
+  // Leave out the code of the error reply.
+  out.Check(kIndexFailed, std::string(fault.message().substr(fault.message().find(' ') + 1)));
+}
+
+void Service::AddStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoModules | metrics::kPageRuntime);
+  if (!rows) return;
+  const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
+  IndexInfo sum;
+  size_t building = 0;
+  for (const std::shared_ptr<Index>& index : *indexes) {
+    const IndexInfo info = index->Describe();
+    sum.documents += info.documents;
+    sum.segments += info.segments;
+    sum.bytes += info.bytes;
+    building += info.building() ? 1 : 0;
+  }
+  rows.Gauge("search_number_of_indexes", {"kiwi_search_indexes", "Search indexes."},
+             indexes->size());
+  rows.Gauge("search_building_indexes",
+             {"kiwi_search_building_indexes", "Search indexes that are being built."}, building);
+  rows.Gauge("search_documents", {"kiwi_search_documents", "Documents in all search indexes."},
+             sum.documents);
+  rows.Gauge("search_segments", {"kiwi_search_segments", "Segments of all search indexes."},
+             sum.segments);
+  rows.Gauge("search_used_memory_indexes",
+             {"kiwi_search_memory_bytes", "Memory of the search indexes, as maxmemory counts it."},
+             sum.bytes);
+  rows.Gauge("search_queued_keys",
+             {"kiwi_search_queued_keys", "Changed keys that wait for the indexer."},
+             catalog_.backlog().keys());
+  rows.Counter("search_indexed_documents",
+               {"kiwi_search_indexed_documents_total", "Documents that the indexer has added."},
+               indexer_.indexed());
+  rows.Counter("search_indexing_failures",
+               {"kiwi_search_indexing_failures_total", "Documents that could not be indexed."},
+               indexer_.failures());
+  rows.Counter("search_merges", {"kiwi_search_merges_total", "Merges of segments."},
+               merger_.merges());
+  rows.Counter("search_write_wait_us",
+               {"kiwi_search_write_wait_seconds_total",
+                "Time for which writes have waited for the indexer.", metrics::kFromUs},
+               indexer_.waited_ns() / 1000);
+}
+
+}  // namespace kiwi::search
