@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "base/coding.h"
+#include "base/crash_note.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/memory_usage.h"
@@ -393,6 +394,7 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
     }
     what = verdict == Verdict::kHung ? "hung" : "ran out of memory";
   }
+  if (!judged) CrashNote::Write();
   // Clear this first, so that a second crash inside this handler just ends the process.
   t_applying = nullptr;
   if (watch != nullptr) {

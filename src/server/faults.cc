@@ -10,6 +10,7 @@
 #include <string>
 #include <utility>
 
+#include "base/fault/index_faults.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "base/random.h"
@@ -251,7 +252,8 @@ config::Rows FaultRows(FaultOptions& o) {
       Bool("fault.poison", &o.poison, "no", 0,
            "Hang or crash while applying a write that has the argument poison:hang, poison:spin, "
            "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc, "
-           "poison:leak or poison:kill. Needs fault.enabled."),
+           "poison:leak or poison:kill. The search indexer does the same at a key such as "
+           "index-poison:segfault. Needs fault.enabled."),
       Int("fault.probability-percent", &o.probability_percent, "100", 1, 100, 0,
           "Percentage of messages affected by a delay, drop, duplicate or reorder fault if "
           "FAULT.INJECT names no probability. The options below are defaults for its amount."),

@@ -268,6 +268,9 @@ std::string CommandTable::UnknownCommandError(Args args) {
   if (command != nullptr && !command->subcommands.empty() && args.size() > 1) {
     text = "ERR unknown subcommand '" + std::string(Shown(args[1], kShownBytes)) + "'. Try " +
            AsciiUpper(Shown(args[0], std::string_view::npos)) + " HELP.";
+  } else if (command == nullptr && AsciiUpper(args[0].substr(0, 3)) == "FT.") {
+    text = "ERR unknown command '" + std::string(Shown(args[0], kShownBytes)) +
+           "': search supports only FT.CREATE, FT.SEARCH, FT.INFO, FT._LIST and FT.DROPINDEX";
   } else {
     std::string list;
     for (size_t i = 1; i < args.size() && list.size() < kShownBytes; ++i) {
