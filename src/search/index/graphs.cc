@@ -40,6 +40,8 @@ bool NeedsGraph(const Field& field, const FieldIndex& index) {
          (vectors >= 10'000 || (vectors >= 1'000 && index.floats.size() >= 1'000'000));
 }
 
+}  // namespace
+
 // The form of vectors in a graph. A quantized row has a scale, its squared length, and the codes.
 // Other rows are the vector itself.
 class RowFormat {
@@ -109,6 +111,8 @@ class RowFormat {
   const size_t dimensions_;
   std::vector<double> center_;
 };
+
+namespace {
 
 // Tells hnswlib that each of its points is a pointer to a row.
 class RowSpace final : public hnswlib::SpaceInterface<float> {

@@ -4,7 +4,8 @@
 //   union        = intersection {"|" intersection}
 //   intersection = unary {unary}
 //   unary        = "-" unary | "~" unary | primary {attributes}
-//   primary      = "(" union ")" | "@" field {"|" field} ":" unary | "@" field operator number
+//   primary      = "(" union ")" | "@" field {"|" field} ":" (unary | "'" union "'")
+//                | "@" field operator number
 //                | "ismissing(@" field ")" | "{" tag {"|" tag} "}" | "[" ... "]" | '"' words '"'
 //                | "%" word "%" | ["*"] word ["*"] | "*"
 //   attributes   = "=>" "{" "$" name ":" value {";" "$" name ":" value} "}"
@@ -91,7 +92,7 @@ class QueryParser {
     rest_ = text_.substr(text_.size());
   }
   void FailAt(std::string_view what, std::string_view near) {
-    Fail(Refusal("{} at offset {} near {}", what, text_.size() - rest_.size(), near.substr(0, 32)));
+    Fail(Refusal("{} at offset {} near {}", what, rest_.data() - text_.data(), near.substr(0, 32)));
   }
   void FailSyntax() { FailAt("Syntax error", rest_); }
   void Charge(size_t bytes) {
@@ -182,12 +183,12 @@ class QueryParser {
     return 0;
   }
   // Reads up to the closing quote, and keeps the backslashes.
-  std::string_view Quoted() {
+  std::string_view Quoted(char quote) {
     size_t end = 0;
-    while (end < rest_.size() && rest_[end] != '"') end += rest_[end] == '\\' ? 2 : 1;
+    while (end < rest_.size() && rest_[end] != quote) end += rest_[end] == '\\' ? 2 : 1;
     const std::string_view quoted = rest_.substr(0, end);
     rest_.remove_prefix(quoted.size());
-    Expect("\"");
+    Expect({&quote, 1});
     return quoted;
   }
   std::string Word() {
@@ -286,10 +287,24 @@ class QueryParser {
   Clause Fielded(int depth) {
     Scope scope;
     do {
+      if (!scope.empty()) CountClause();
       const uint16_t field = FieldName();
       if (std::ranges::find(scope, field) == scope.end()) scope.push_back(field);
     } while (TakeAdjacent("|"));
-    return Take(":") ? Unary(scope, depth + 1) : Comparison(scope);
+    if (!Take(":")) return Comparison(scope);
+    return Take("'") ? QuotedGroup(scope, depth + 1) : Unary(scope, depth + 1);
+  }
+
+  // Redis OM writes @field:'some words', and expects all words in that field, in any order.
+  Clause QuotedGroup(const Scope& scope, int depth) {
+    const std::string_view quoted = Quoted('\'');
+    if (quoted.empty()) return TextClause(Kind::kTerm, scope, "");
+    if (!error_.ok()) return {};
+    const std::string_view after = std::exchange(rest_, quoted);
+    Clause group = Union(scope, depth);
+    if (!rest_.empty()) FailSyntax();
+    if (error_.ok()) rest_ = after;
+    return group;
   }
 
   Clause Missing() {
@@ -319,7 +334,7 @@ class QueryParser {
   }
 
   Clause Phrase(const Scope& scope) {
-    const std::string_view quoted = Quoted();
+    const std::string_view quoted = Quoted('"');
     if (quoted.empty()) return TextClause(Kind::kTerm, scope, "");
     Clause phrase{.kind = Kind::kPhrase};
     ForEachWord(quoted, [&](std::string_view word) {
