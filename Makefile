@@ -271,6 +271,9 @@ scripts: build ## compare random Lua programs with Valkey (SEED=7)
 json-suites: test-deps programs ## run JSONTestSuite and the JSONPath compliance suite (SUITES=folder; see the test's header)
 	@$(SOAK) --fail-on-skip $(addprefix --suites=,$(SUITES)) tests/integration/commands/json_suites_test.py
 
+search-suites: test-deps programs ## replay recorded replies of FT.SEARCH (SUITES=folder; see the test's header)
+	@$(SOAK) --fail-on-skip $(addprefix --suites=,$(SUITES)) tests/integration/commands/search_suites_test.py
+
 redis-8: test-deps programs ## compare streams, hash fields and newer commands with Redis 8.8 (needs micromamba; SEED=7)
 	@deps/peers.sh
 	@$(SOAK) tests/integration/commands/redis_8_test.py tests/integration/commands/redis_model_test.py

@@ -38,7 +38,7 @@ def pytest_addoption(parser):
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
-    add("--suites", type=pathlib.Path, help="the folder of the public test suites of JSON")
+    add("--suites", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
     add("--cells", type=int, default=100, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 

@@ -1,0 +1,267 @@
+// Tests what queries find in segments, and in which order.
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <cmath>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/random.h"
+#include "search/index/content.h"
+#include "search/index/graphs.h"
+#include "testing/search_index.h"
+
+namespace kiwi::search::testing {
+namespace {
+
+class SegmentTest : public ::testing::Test {
+ protected:
+  // The keys are "a", "b" and so on.
+  void Index(std::string_view definition, const std::vector<std::string>& contents) {
+    schema_ = SchemaOf(definition);
+    for (const std::string& content : contents) {
+      const std::string key(1, static_cast<char>('a' + documents_.size()));
+      documents_.push_back(*DocumentOf(*schema_, key, content));
+    }
+    segment_ = SegmentOf(*schema_, documents_);
+  }
+  // The arguments are separated by tabs.
+  Request Parse(std::string_view args) { return *ParseRequest(schema_, Split(args, '\t')); }
+  Page Find(std::string_view args) { return Search(Parse(args), {{{.segment = segment_.get()}}}); }
+  std::string Keys(std::string_view args) {
+    std::string keys;
+    for (const Hit& hit : Find(args).hits) keys += hit.key;
+    return keys;
+  }
+  void ExpectMatches(const std::vector<std::pair<std::string, std::string>>& cases) {
+    for (const auto& [query, expected] : cases) {
+      std::string keys = Keys(query);
+      std::ranges::sort(keys);
+      EXPECT_EQ(keys, expected) << query;
+    }
+  }
+
+  std::shared_ptr<const Schema> schema_;
+  std::vector<Document> documents_;
+  std::shared_ptr<const Segment> segment_;
+  StopCheck never_;
+};
+
+TEST_F(SegmentTest, MatchesText) {
+  Index("ON JSON SCHEMA $.t AS t TEXT INDEXEMPTY $.u AS u TEXT NOSTEM",
+        {R"({"t":"The quick fox of ÉCOLE jumps"})", R"({"t":["quick","fox"],"u":"jumping"})",
+         R"({"t":"docs.user_1.123 x\\-ray"})", R"({"t":""})"});
+  ExpectMatches({{"quick fox", "ab"},
+                 {"\"quick fox\"", "a"},
+                 {"\"fox quick\"", ""},
+                 {"\"fox of école\"", "a"},
+                 {"jumped", "a"},
+                 {"jumped\tVERBATIM", ""},
+                 {"@u:jumping", "b"},
+                 {"@t:jumping", "a"},
+                 {"@t|u:jump*", "ab"},
+                 {"*ping | *ser*", "bc"},
+                 {"%ecole%", "a"},
+                 {"%qick% -%%jmp%%", "b"},
+                 {"quick école | docs", "ac"},
+                 {"@t:(docs user_1 123)", "c"},
+                 {"@t:'quick jump*'", "a"},
+                 {"x\\-ray", "c"},
+                 {"ray", ""},
+                 {"the", ""},
+                 {"(@t:(a)) docs", "c"},
+                 {"(*) ~fox", "abcd"},
+                 {"@t:\"\"", "d"},
+                 {"$w\tPARAMS\t2\tw\tFOX", "ab"}});
+}
+
+TEST_F(SegmentTest, MatchesTagsNumbersAndPlaces) {
+  Index("SCHEMA m.g TAG INDEXMISSING c TAG CASESENSITIVE SEPARATOR ; n NUMERIC p GEO",
+        {"m.g\tRed, new york\tc\tA,b\tn\t1\tp\t2.35,48.85", "m.g\tre-d\tn\t2\tp\t179.99,0",
+         "n\t-inf\tp\t-179.99,0"});
+  ExpectMatches({{"@m.g:{ RED }", "a"},
+                 {"@m.g:{new york|re\\-d}", "ab"},
+                 {"@m.g:({x}|{re*})", "ab"},
+                 {"@m.g:{*ork}", "a"},
+                 {"@c:{a\\,b}", ""},
+                 {"@c:{\"A,b\"}", "a"},
+                 {"-@m.g:{red}", "bc"},
+                 {"ismissing(@m.g)", "c"},
+                 {"@n:[(1 +inf]", "b"},
+                 {"@n:[-inf (2]", "ac"},
+                 {"@n:[2 1]", ""},
+                 {"@n:[2] | @n<1", "bc"},
+                 {"@n!=1", "bc"},
+                 {"@p:[2.3 48.85 4 km]", "a"},
+                 {"@p:[2.3 48.85 3 km]", ""},
+                 {"@p:[180 0 1 mi]", "bc"}});
+}
+
+TEST_F(SegmentTest, LeavesOutUnsuitableDocuments) {
+  Index(
+      "ON JSON SCHEMA $.g TAG $.n NUMERIC $.p GEO "
+      "$.v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2",
+      {R"({"g":[true,null],"n":null,"v":[]})"});
+  for (const std::string& content : std::vector<std::string>{
+           R"({"g":1})", R"({"g":[["a"]]})", R"({"n":"1"})", R"({"p":"181,0"})", R"({"v":[1]})",
+           R"({"v":[1,1e300]})", R"({"g":")" + std::string(kIndexedBytesMax, 'x') + "\"}"}) {
+    EXPECT_FALSE(DocumentOf(*schema_, "k", content).ok()) << content.substr(0, 20);
+  }
+}
+
+TEST_F(SegmentTest, HidesExpiredFields) {
+  Index("SCHEMA g TAG h TAG", {});
+  keyspace::Keyspace keys(keyspace::KeyspaceOptions{.databases = 1});
+  keyspace::Db db(keys, 0, {.now_ms = 1, .log_index = 1});
+  keyspace::HashWriter(db, "k").Set("g", "x", 10);
+  keyspace::HashWriter(db, "k").Set("h", "x", 20);
+  documents_ = {*CopyDocument(*schema_, *db.FindNoTouch("k"), 10)};
+  segment_ = SegmentOf(*schema_, documents_);
+  ExpectMatches({{"@g:{x}", ""}, {"@h:{x}", "k"}});
+  EXPECT_EQ(segment_->DueAt(19).size(), 0u);
+  EXPECT_EQ(segment_->DueAt(20).size(), 1u);
+}
+
+TEST_F(SegmentTest, RanksByBm25AndSortKeys) {
+  Index("SCHEMA t TEXT n NUMERIC s TAG SORTABLE",
+        {"t\tcat dog bird\tn\t10\ts\tB", "t\tcat cat\tn\t9\ts\ta", "t\tdog"});
+  // Two of three documents have the word, and their average length is 2.
+  EXPECT_DOUBLE_EQ(Find("cat").hits[0].score, std::log(1.6) * 2 * 2.2 / (2 + 1.2));
+  EXPECT_EQ(Keys("cat"), "ba");
+  EXPECT_EQ(Keys("cat | dog=>{$weight:9}"), "cab");
+  EXPECT_EQ(Keys("*\tSORTBY\tn"), "bac");
+  EXPECT_EQ(Keys("*\tSORTBY\tn\tDESC"), "abc");
+  EXPECT_EQ(Keys("*\tSORTBY\ts\tLIMIT\t1\t1"), "a");
+}
+
+TEST_F(SegmentTest, FindsNearestVectors) {
+  Index(
+      "ON JSON SCHEMA $.n AS n NUMERIC $..v AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC "
+      "L2",
+      {R"({"n":1,"v":[3]})", R"({"n":2,"v":[9],"o":{"v":[2]}})", R"({"n":3,"v":[1]})", "{}"});
+  const std::string zero = "\tPARAMS\t2\tv\t" + std::string(4, '\0');
+  EXPECT_EQ(Keys("*=>[KNN 9 @v $v]" + zero), "cba");
+  EXPECT_EQ(Find("*=>[KNN 2 @v $v]" + zero).total, 2u);
+  EXPECT_EQ(Keys("*=>[KNN 2 @v $v]\tSORTBY\tn" + zero), "bc");
+  EXPECT_EQ(Keys("@n:[1 2] => [KNN 1 @v $v]" + zero), "b");
+  EXPECT_EQ(Keys("@v:[VECTOR_RANGE 4 $v]=>{$yield_distance_as:d}\tSORTBY\td" + zero), "cb");
+}
+
+TEST_F(SegmentTest, MaskingCorrectsCountAndHits) {
+  Index("SCHEMA g TAG", {"g\tx", "g\tx", "g\ty", "g\tx"});
+  Matches matches = *Evaluate(Parse("@g:{x}"), {.segment = segment_.get()}, {}, 2, never_);
+  for (const DocId doc : {0u, 0u, 2u}) matches.Mask(doc);
+  EXPECT_EQ(matches.count(), 2u);
+  EXPECT_TRUE(matches.HasBest(1));
+  EXPECT_FALSE(matches.HasBest(2));
+  EXPECT_EQ(matches.Best(1).at(0).key, "b");
+}
+
+TEST_F(SegmentTest, ReturnsFieldsOfJson) {
+  Index("ON JSON SCHEMA $.s AS s TAG", {});
+  std::string packed;
+  json::Meter meter = json::Meter::Unlimited();
+  ASSERT_TRUE(json::Parse(R"({"s":"x","o":{"b":true,"d":2.0}})", meter, &packed).ok());
+  const Request request = Parse("*\tRETURN\t8\ts\ts\t$.o\t$.o.b\tAS\tb\t$..d\tmissing");
+  EXPECT_EQ(*ContentOfJson(request, {}, json::Value(packed.data())),
+            (Content{{"s", "x"}, {"$.o", R"({"b":true,"d":2.0})"}, {"b", "1"}, {"$..d", "2"}}));
+}
+
+// The merged segment is large enough for the additional bitmaps, and its parts are not.
+TEST_F(SegmentTest, ResultsDoNotDependOnSegments) {
+  Index(
+      "SCHEMA t TEXT g TAG n NUMERIC m NUMERIC p GEO "
+      "v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+      {});
+  Random random(1);
+  const auto word = [&] { return fmt::format("w{}ing", random.Below(1 + random.Below(60))); };
+  std::vector<Document> batches[3];
+  for (int i = 0; i < 1'800; ++i) {
+    std::string content = fmt::format("n\t{}\t", random.Below(300));
+    if (!random.OneIn(9)) {
+      content += fmt::format("t\t{} {} {}\tg\t{},{}\tm\t{}\tp\t{},{}\tv\t{}A", word(), word(),
+                             word(), word(), word(), i, i % 50, i % 70, 100 + random.Below(900));
+    }
+    batches[random.Below(3)].push_back(*DocumentOf(*schema_, std::to_string(i), content));
+  }
+  std::shared_ptr<const Segment> segments[3];
+  Bitmap dead[3];
+  SegmentView parts[3];
+  for (size_t i = 0; i < 3; ++i) {
+    segments[i] = SegmentOf(*schema_, batches[i]);
+    dead[i] = Bitmap(segments[i]->size());
+    for (DocId doc = 0; doc < segments[i]->size(); doc += 5) dead[i].Add(doc);
+    parts[i] = {.segment = segments[i].get(), .dead = &dead[i]};
+  }
+  segment_ = *Segment::Merge(*schema_, parts, never_);
+  ASSERT_GT(segment_->size(), 1'024u);
+
+  for (int i = 0; i < 20; ++i) {
+    const uint64_t low = random.Below(200);
+    for (const std::string& query :
+         {fmt::format("@n:[{} {}]\tSORTBY\tn\tDESC", low, low + random.Below(200)),
+          fmt::format("@m:[{} +inf] -@g:{{{}}}\tSORTBY\tg", 8 * low, word()),
+          fmt::format("\"w0ing w1ing\" | {} ~w2*", word()),
+          fmt::format("@p:[20 {} 2000 km]\tSORTBY\tm\tLIMIT\t{}\t5", i, i),
+          fmt::format("-{}=>[KNN 7 @v $v]\tPARAMS\t2\tv\t{}A", word(), 100 + low)}) {
+      const Page expected = Search(Parse(query), parts);
+      EXPECT_GT(expected.total, 0u) << query;
+      EXPECT_TRUE(Encoded(Find(query)) == Encoded(expected)) << query;
+    }
+  }
+
+  StopCheck always([] { return true; });
+  EXPECT_EQ(Segment::Merge(*schema_, parts, always).status().code(), StatusCode::kAborted);
+  EXPECT_EQ(Segment::Build(*schema_, batches[0], always).status().code(), StatusCode::kAborted);
+  EXPECT_EQ(Evaluate(Parse("@g:{*w*}"), parts[0], {}, 1, always).status().code(),
+            StatusCode::kAborted);
+}
+
+TEST_F(SegmentTest, GraphFindsMostNeighboursThatPassTheFilter) {
+  constexpr size_t kDimensions = 1'000;
+  Index(
+      "SCHEMA g TAG v VECTOR HNSW 10 TYPE FLOAT32 DIM 1000 DISTANCE_METRIC L2 M 6 "
+      "EF_CONSTRUCTION 20",
+      {});
+  Random random(1);
+  const auto random_vector = [&] {
+    // The vectors lie in four dimensions, far from the origin. No byte of theirs is a tab.
+    float parts[4];
+    for (float& part : parts) part = 1'024 + static_cast<float>(random.Below(256)) / 16;
+    std::string bytes;
+    while (bytes.size() < kDimensions * sizeof(float)) {
+      bytes.append(reinterpret_cast<const char*>(parts), sizeof(parts));
+    }
+    return bytes;
+  };
+  for (int i = 0; i < 1'000; ++i) {
+    const std::string content = fmt::format("g\t{}\tv\t{}", i % 2, random_vector());
+    documents_.push_back(*DocumentOf(*schema_, std::to_string(i), content));
+  }
+  segment_ = SegmentOf(*schema_, documents_);
+  const std::shared_ptr<const Graphs> graphs = *Graphs::Build(*schema_, *segment_, never_);
+  EXPECT_NEAR(graphs->memory_bytes(), Graphs::EstimateBytes(*schema_, *segment_), 50'000);
+
+  size_t found = 0;
+  for (int i = 0; i < 10; ++i) {
+    const Request request =
+        Parse("@g:{1}=>[KNN 10 @v $v EF_RUNTIME 20]\tPARAMS\t2\tv\t" + random_vector());
+    const std::vector<Hit> exact = Search(request, {{{.segment = segment_.get()}}}).hits;
+    const std::vector<uint32_t> entries = graphs->Search(
+        1, request.query.distance->vector, 20, [](uint32_t) { return true; }, never_);
+    EXPECT_EQ(entries.size(), 20u);  // Otherwise the evaluation would fall back on a scan.
+    for (const Hit& hit : Search(request, {{{segment_.get(), nullptr, graphs.get()}}}).hits) {
+      EXPECT_EQ(std::stoi(hit.key) % 2, 1);
+      found += hit.distance <= exact.back().distance;
+    }
+  }
+  EXPECT_GE(found, 95u);
+}
+
+}  // namespace
+}  // namespace kiwi::search::testing
