@@ -232,6 +232,9 @@ chaos: configure-tests programs ## check linearizability under faults (SECONDS=6
 	@$(SOAK) $(if $(SHARDS),tests/chaos/sharded_chaos_test.py --shards=$(SHARDS),tests/chaos/chaos_test.py) \
 	  --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
+search: test-deps programs ## judge queries by a brute-force model and under faults, in eight runs (SECONDS=600 for each; SEED=7)
+	@$(SOAK) tests/integration/search/search_model_test.py tests/chaos/search_chaos_test.py --seconds=$(or $(SECONDS),60)
+
 soak: configure-tests ## run a mixed load through six faults and a rolling upgrade (SECONDS=1800 TLS=1)
 	@$(NINJA) build kiwi-server kiwi-server-next
 	@$(SOAK) tests/chaos/soak_test.py --seconds=$(or $(SECONDS),1800)
@@ -256,9 +259,10 @@ status-page: test-deps programs ## watch a fault and a leader change in Chromium
 	@deps/install.sh browser
 	@$(SOAK) tests/monitoring/status_page_test.py
 
-clients: npm test-deps programs ## run BullMQ, Sidekiq, Celery and others through failovers (ROUNDS=2 ARGS="-k bullmq")
+clients: npm test-deps programs ## run BullMQ, Sidekiq, LangGraph and others through failovers (needs micromamba; ROUNDS=2 ARGS="-k bullmq")
 	@deps/install.sh clients
 	@deps/go_redis.sh
+	@test -x .cache/redisvl/bin/python || micromamba create -q -y -p "$(CURDIR)/.cache/redisvl" -c conda-forge redisvl=0.16.0
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
 fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_EACH=60 ONLY=script_fuzz)

@@ -178,7 +178,7 @@ def info(client, section="everything"):
     reply = client.command("INFO", section)
     fields = [line.split(":", 1) for line in reply.decode(errors="replace").splitlines() if ":" in line]
     names = [name for name, _ in fields]
-    twice = {name for name in names if names.count(name) > 1}
+    twice = {name for name in names if names.count(name) > 1} - {"module"}  # As in Redis, each has a line.
     assert not twice, f"INFO names {twice} twice"
     return dict(fields)
 
