@@ -27,6 +27,8 @@ from testing.wait import wait_until
 HERE = pathlib.Path(__file__).resolve().parent
 
 ANSWER_SECONDS = 90
+REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make clients` installs it.
+RECIPES = paths.ROOT / "docs" / "guides" / "recipes.md"
 
 
 @dataclass
@@ -68,7 +70,13 @@ PROGRAMS = {
     "locks": Program("locks.js", "ioredis", "sentinel", quick=True),
     "messages": Program("messages.js", "ioredis", "sentinel", quick=True),
     "messages-node-redis": Program("messages.js", "redis", "plain"),
+    "langgraph": Program("langgraph.js", "redis-4", "plain"),
+    "langchain": Program("vectors.js", "redis-4", "plain"),
+    "redis-om": Program("entities.js", "redis-4", "plain"),
+    "redisvl": Program("redis_vl.py", "redis", "plain"),
 }
+# These programs need more than the production guide's user may do.
+MORE_RIGHTS = {"langgraph.js": ["+keys"]}
 # Behind a load balancer, each pair of a program and a library connects to one address.
 BALANCED = sorted({(program.script, program.library) for program in PROGRAMS.values()})
 
@@ -82,6 +90,8 @@ def node_modules():
 
 def command_of(script):
     """Returns the words that run a program. One in Go is compiled first."""
+    if script.name == "redis_vl.py":
+        return [REDISVL_PYTHON, script]
     if script.suffix != ".go":
         return ["node" if script.suffix == ".js" else "/usr/bin/python3", script]
     gopath = paths.ROOT / ".cache" / "go"  # deps/go_redis.sh fills it.
@@ -171,7 +181,7 @@ def test_a_program_survives_a_failover(request, name):
 def test_a_program_survives_behind_a_load_balancer(start_cluster, node_modules, pytestconfig, script, library):
     """Each node in turn becomes the leader and is killed or stopped, so every connection sees both events."""
     cluster = start_cluster(metrics=True)
-    login = create_app_user(cluster.leader())
+    login = create_app_user(cluster.leader(), *MORE_RIGHTS.get(script, ()))
     with LoadBalancer(cluster.servers) as balancer, \
             Script(Program(script, library, "plain"), node_modules, [balancer.port], **login) as program:
         program.work()
@@ -193,6 +203,55 @@ def test_a_program_survives_behind_a_load_balancer(start_cluster, node_modules, 
 def test_the_json_calls_of_node_redis_work(node, node_modules, library, protocol):
     subprocess.run(["node", HERE / "documents.js", library, str(node.port), str(protocol)], check=True,
                    env={**os.environ, "NODE_PATH": str(node_modules)}, timeout=ANSWER_SECONDS)
+
+
+@pytest.mark.soak
+def test_the_validation_suite_of_langgraph_passes_through_a_crash_of_the_leader(cluster, node_modules, tmp_path):
+    # ES modules find their packages only in a parent folder.
+    (tmp_path / "node_modules").symlink_to(node_modules)
+    shutil.copy(HERE / "langgraph_validation.mjs", tmp_path / "langgraph.test.mjs")
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    command = ["node", node_modules / "vitest" / "vitest.mjs", "run", "--globals", "--testTimeout=60000",
+               "--hookTimeout=60000", "--reporter=json", "--outputFile=report.json"]
+    with subprocess.Popen(command, cwd=tmp_path, env={**os.environ, "PORT": str(follower.port)}) as suite:
+        try:
+            wait_until("the suite searches", lambda: suite.poll() is not None or "cmdstat_ft.search" in info(follower))
+            leader.kill()
+            assert suite.poll() is None, "the suite has ended before the crash"
+            suite.wait(10 * ANSWER_SECONDS)
+        finally:
+            suite.kill()
+    tests = json.loads((tmp_path / "report.json").read_text())["testResults"][0]["assertionResults"]
+    print(f"{sum(test['status'] == 'passed' for test in tests)} of {len(tests)} tests have passed")
+    assert not {test["fullName"]: test["failureMessages"] for test in tests if test["status"] != "passed"}
+    assert suite.returncode == 0
+
+
+def run_recipe(cluster, title, rights, interpreter, prelude="", **options):
+    """Runs a recipe's code as the production guide's user, before and after a crash. Returns both outputs."""
+    login = create_app_user(cluster.leader(), *rights)
+    code = re.search(rf"^## {title}$.*?^```\w+\n(.*?)^```", RECIPES.read_text(), re.S | re.M)[1]
+
+    def run():
+        address = f"{login['APP_PASSWORD']}@127.0.0.1:{cluster.leader().port}"
+        return subprocess.check_output([*interpreter, prelude + code.replace("PASSWORD@kiwi:6379", address)], text=True,
+                                       timeout=ANSWER_SECONDS, **options)
+    before = run()
+    cluster.leader().kill()
+    return before, run()
+
+
+@pytest.mark.soak
+def test_the_recipe_for_langgraph_continues_its_thread_after_a_crash(cluster, node_modules):
+    assert run_recipe(cluster, "LangGraph", MORE_RIGHTS["langgraph.js"], ["node", "--input-type=module", "-e"],
+                      cwd=node_modules.parent) == ("turn 1\n", "turn 2\n")
+
+
+@pytest.mark.soak
+def test_the_recipe_for_a_semantic_cache_asks_the_model_once(cluster):
+    prelude = "from redis_vl import embed\ndef ask_model(prompt): print('asked'); return 'Paris'\n"
+    assert run_recipe(cluster, "A semantic cache", (), [REDISVL_PYTHON, "-c"], prelude,
+                      cwd=HERE) == ("asked\nParis\n", "Paris\n")
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@
 'use strict';
 
 const readline = require('node:readline');
+const { isDeepStrictEqual } = require('node:util');
 const { connect } = require('./connections.js');
 const { ErrorLog, textOf } = require('./errors.js');
 
@@ -51,6 +52,12 @@ class Context {
         await sleep(50);
       }
     }
+  }
+
+  // Records a fault unless `ask`, which may be repeated, returns `wanted`.
+  async expect(what, ask, wanted) {
+    const found = await this.persist(ask);
+    if (!isDeepStrictEqual(found, wanted)) this.fault(`${what}: ${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
   }
 
   async until(what, condition) {

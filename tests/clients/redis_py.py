@@ -12,7 +12,6 @@ import redis
 from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
-REPEATS = 250
 GIVE_UP_SECONDS = 60
 KEYS = [f"writer:{i}" for i in range(16)]
 RETRYABLE = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)  # Sentinel's errors derive from these.
@@ -20,6 +19,10 @@ RETRYABLE_REPLIES = ("LOADING",)
 
 
 class Writer:
+    """Another program overrides step() and check_all()."""
+
+    repeats = 250  # "work" waits for this many steps.
+
     def __init__(self, mode, ports):
         options = {"socket_timeout": 3}
         if "TLS_CA" in os.environ:
@@ -43,6 +46,8 @@ class Writer:
         self.thread = threading.Thread(target=self.write)
 
     def note(self, error):
+        while not isinstance(error, redis.RedisError) and error.__cause__:  # RedisVL wraps errors.
+            error = error.__cause__
         text = str(error)
         self.errors[text[:60]] += 1
         if not isinstance(error, RETRYABLE) and not text.startswith(RETRYABLE_REPLIES):
@@ -62,17 +67,24 @@ class Writer:
     def write(self):
         n = 0
         while not self.ended:
-            key, field = KEYS[n % len(KEYS)], str(n)
             begin = time.monotonic()
-            self.persist(lambda: self.master.hset(key, field, 1))  # Idempotent, so a retry is harmless.
-            self.acknowledged.append(field)
+            self.step(n)
             self.pause_seconds = max(self.pause_seconds, time.monotonic() - begin)
-            if not self.persist(lambda: self.replica.hexists(key, field)):
-                self.faults.append(f"stale read of {field}")
             n += 1
 
+    def step(self, n):
+        key, field = KEYS[n % len(KEYS)], str(n)
+        self.persist(lambda: self.master.hset(key, field, 1))  # Idempotent, so a retry is harmless.
+        self.acknowledged.append(field)
+        if not self.persist(lambda: self.replica.hexists(key, field)):
+            self.faults.append(f"stale read of {field}")
+
+    def check_all(self):
+        found = {field.decode() for key in KEYS for field in self.persist(lambda: self.master.hkeys(key))}
+        self.faults += [f"lost {field}" for field in self.acknowledged if field not in found]
+
     def work_again(self):
-        wanted = len(self.acknowledged) + REPEATS
+        wanted = len(self.acknowledged) + self.repeats
         deadline = time.monotonic() + GIVE_UP_SECONDS
         while len(self.acknowledged) < wanted:
             if time.monotonic() > deadline or not self.thread.is_alive():
@@ -82,27 +94,26 @@ class Writer:
     def verdict(self):
         self.ended = True
         self.thread.join()
-        found = {field.decode() for key in KEYS for field in self.persist(lambda: self.master.hkeys(key))}
-        self.faults += [f"lost {field}" for field in self.acknowledged if field not in found]
+        self.check_all()
         return {"done": {"write": len(self.acknowledged)}, "pauseMs": round(self.pause_seconds * 1000),
                 "faults": self.faults[:20], "unexpected": self.unexpected[:20], "errors": self.errors}
 
 
-def main():
-    writer = Writer(sys.argv[2], [int(port) for port in sys.argv[3].split(",")])
-    writer.thread.daemon = True
-    writer.thread.start()
-    for line in sys.stdin:
-        if line.strip() == "end":
-            break
-        writer.work_again()
-        print("{}", flush=True)
-    print(json.dumps(writer.verdict()), flush=True)
+def main(program):
+    try:
+        writer = program(sys.argv[2], [int(port) for port in sys.argv[3].split(",")])
+        writer.thread.daemon = True
+        writer.thread.start()
+        for line in sys.stdin:
+            if line.strip() == "end":
+                break
+            writer.work_again()
+            print("{}", flush=True)
+        print(json.dumps(writer.verdict()), flush=True)
+    except Exception as failure:  # The test prints it.
+        print(json.dumps({"failed": repr(failure)}), flush=True)
+        sys.exit(1)
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Exception as failure:  # the test prints it
-        print(json.dumps({"failed": repr(failure)}), flush=True)
-        sys.exit(1)
+    main(Writer)

@@ -16,10 +16,10 @@ GUIDE = paths.ROOT / "docs" / "guides" / "production.md"
 HAPROXY = shutil.which("haproxy") or "/usr/sbin/haproxy"
 
 
-def create_app_user(server):
+def create_app_user(server, *more_rules):
     """Creates the guide's user for applications, and returns the environment variables that name it."""
     rules = re.search(r'acl setuser app on ">[^"]*" (.*)', GUIDE.read_text())[1]
-    ok(server.command("ACL", "SETUSER", "app", "on", ">secret", *shlex.split(rules)))
+    ok(server.command("ACL", "SETUSER", "app", "on", ">secret", *shlex.split(rules), *more_rules))
     return {"APP_USER": "app", "APP_PASSWORD": "secret"}
 
 
