@@ -4,8 +4,14 @@ A released build writes its data directories, backup and archive once, into test
 must find the same data in them (golden_test.py). A new version may add commands: each expected.json keeps what its own
 version saw.
 """
+import struct
+
+from testing.resp import ok
 
 FAR_FUTURE_MS = 4102444800000  # 2100-01-01: an expiry that no test run will see pass
+QUERIES = (("hashes", "@tags:{All} @cost:[2 4]"), ("hashes", "ismissing(@cost) | @tags:{all}"),
+           ("hashes", "@text:haus @place:[1 50 100 km]"), ("documents", "@tags:{t4} @n:[0 9]"),
+           ("hashes", "*=>[KNN 2 @vector $v]"))
 
 
 def before_checkpoint():
@@ -48,6 +54,19 @@ def before_checkpoint():
     yield ("SELECT", 0)
 
 
+def documents_before_checkpoint():
+    """Yields what Redis and Valkey without modules would refuse."""
+    yield ("FT.CREATE", "hashes", "PREFIX", 2, "item:", "other:", "LANGUAGE", "german", "STOPWORDS", 1, "und", "SCHEMA",
+           "tags", "TAG", "SEPARATOR", ";", "CASESENSITIVE", "price", "AS", "cost", "NUMERIC", "SORTABLE",
+           "INDEXMISSING", "text", "TEXT", "WEIGHT", 2, "place", "GEO",
+           "vector", "VECTOR", "HNSW", 8, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "COSINE", "M", 8)
+    yield ("FT.CREATE", "dropped", "SCHEMA", "field", "TAG")
+    for i in range(1, 6):
+        yield ("HSET", f"item:{i}", "tags", f"All;only {i}", "price", i, "text", "Häuser und Gärten",
+               "place", f"{i},50", "vector", struct.pack("<2f", i, 1))
+        yield ("JSON.SET", f"json:{i}", "$", f'{{"n":{i},"tags":["all","t{i}"],"o":{{"x":0.5,"s":"é"}}}}')
+
+
 def after_checkpoint():
     """Yields the commands that are only in the log if the server is killed."""
     yield ("APPEND", "string:embedded", " and longer")
@@ -77,6 +96,11 @@ def after_checkpoint():
     yield ("JSON.NUMINCRBY", "json:small", "$.*", 2 ** 63)
     yield ("JSON.MERGE", "json:small", "$", '{"n":null,"o":{"p":1}}')
     yield ("JSON.DEL", "json:large", "$[?@ > 9000000]")
+    yield ("FT.CREATE", "documents", "ON", "JSON", "PREFIX", 1, "json:", "SCHEMA", "$.n", "AS", "n", "NUMERIC",
+           "$.tags[*]", "AS", "tags", "TAG")
+    yield ("FT.DROPINDEX", "dropped")
+    yield ("HDEL", "item:2", "price")
+    yield ("JSON.ARRAPPEND", "json:3", "$.tags", '"t4"')
     yield ("SUNIONSTORE", "set:union", "set:ints", "set:small")
     yield ("MULTI",)
     yield ("SET", "multi:a", "1")
@@ -111,4 +135,10 @@ def observe(client):
     seen["HGET hash:small number"] = client.command("HGET", "hash:small", "number").decode()
     seen["HPEXPIRETIME hash:fields"] = client.command(
         "HPEXPIRETIME", "hash:fields", "FIELDS", 3, "kept", "early", "late")
+    seen["JSON.GET json:3"] = (client.command("JSON.GET", "json:3") or b"").decode()
+    seen["FT._LIST"] = sorted(name.decode() for name in client.command("FT._LIST"))
+    for index, query in QUERIES if seen["FT._LIST"] else ():
+        _, *keys = ok(client.command("FT.SEARCH", index, query, "NOCONTENT", "PARAMS", 2, "v", struct.pack("<2f", 1, 0),
+                                     "DIALECT", 2))
+        seen[f"FT.SEARCH {index} {query}"] = sorted(key.decode() for key in keys)
     return seen

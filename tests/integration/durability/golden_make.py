@@ -17,6 +17,8 @@ from testing.resp import RespError
 from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
 
+FIRST_COMMANDS = (*golden_data.before_checkpoint(), *golden_data.documents_before_checkpoint())
+
 
 def send(client, commands):
     for command in commands:
@@ -30,7 +32,7 @@ def make(args, target, engine, ending):
                     binary=args.server)
     with server:
         with server.client() as client:
-            send(client, golden_data.before_checkpoint())
+            send(client, FIRST_COMMANDS)
             send(client, [("BGREWRITEAOF",)])
             wait_until("the checkpoint is done", lambda: server.status()["checkpoint_running"] == "no")
             send(client, golden_data.after_checkpoint())
@@ -45,7 +47,7 @@ def make(args, target, engine, ending):
 def save(args, target):
     target.mkdir()
     with Server(binary=args.server) as server, server.client() as client:
-        for commands in (golden_data.before_checkpoint(), golden_data.after_checkpoint()):
+        for commands in (FIRST_COMMANDS, golden_data.after_checkpoint()):
             send(client, commands)
             succeeded(ctl("archive", target / "archive", "--once", node=server))
         (target / "archive" / "kiwi.lock").unlink()
