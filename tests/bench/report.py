@@ -6,8 +6,8 @@ import re
 from statistics import median
 
 import plot
-from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, SHARE_OF_STRINGS,
-                       WORKLOADS)
+from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, MATCHES, PAGE, PEAK_MEMORY_RATIO,
+                       SHARE_OF_STRINGS, UNCOVERED_COST, WORKLOADS)
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
                 "private_bytes": "private memory"}
@@ -15,8 +15,8 @@ METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets in advance.
   The servers take turns, in an order that changes. Each turn starts a new server with an empty data directory.
 - Writes are synced before the reply: Kiwi has `raft.fsync always`, and the peers have `appendonly yes` and
-  `appendfsync always`. Only the rows of the cache differ. RDB snapshots are off. Other options keep
-  their defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
+  `appendfsync always`. Only the rows of the cache and of search differ. RDB snapshots are off. Other options
+  keep their defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
 - The [client](../tests/bench/workload_load.cc) has one thread and {CONNECTIONS} connections, and shares the cores with
   the server. Every value consists of new random bytes. An error reply fails the workload.
 - Each connection sends one request, or one pipeline, and waits for all replies. That time is the wait. A stalled server
@@ -38,6 +38,11 @@ METHOD = f"""\
 - The leaderboard gets ZINCRBY, ZREVRANK and top-ten queries in the ratio 5 : 4 : 1.
 - The peer for JSON is Kvrocks with `rocksdb.write_options.sync yes`, because the packages of the other peers lack JSON.
   A document consists of small objects, and each phase sends 64 different ones. JSON.GET reads the last member.
+- The [rows of search](../tests/bench/search.py) sync once a second, and Kvrocks not at all. Kiwi's indexing time lasts
+  until its merges and graphs are done. A tag or a range matches {MATCHES:,} hashes, of which {PAGE} are returned. Kiwi
+  also counts all matches, which Kvrocks does not. The vectors are synthetic, in 100 overlapping clusters. Their peer
+  is a vector set of Redis with its defaults, which quantize to 8 bits; both graphs have M 16 and are built with EF 200.
+  Each server searches with the least EF that reaches the recall. Notes are those of the last round.
 - The three nodes hold 500 MB and share the cores and the disk. After a third of the time, a follower is killed and
   removed, and an empty node joins. Usual memory is the median resident size before that. The peak is that of any node.
 """
@@ -67,6 +72,8 @@ def line(title, side, figures):
     peak = f"  peak {figures['peak_bytes'] / 2**20:5.0f} MiB" if "peak_bytes" in figures else ""
     if "processor_us" in figures:
         peak += f"  private {figures['private_bytes'] / 2**20:5.0f} MiB  processor {figures['processor_us']:6.2f} µs"
+    if "note" in figures:
+        peak += f"  {figures['note']}"
     return (f"{title:64} {side:7}{figures['rate']:10,.0f}/s  p50 {figures['p50_ms']:6.2f}  "
             f"p99 {figures['p99_ms']:6.1f}  p99.9 {figures['p999_ms']:6.1f}  longest {figures['max_ms']:5.0f} ms{peak}")
 
@@ -117,8 +124,14 @@ def row_cells(run, workload, phase):
     if phase.share_of:
         share = median(ratios(kiwi, run["rows"][phase.share_of]["Kiwi"]))
         targets.append((f"{SHARE_OF_STRINGS} × strings ({share:.2f})", share >= SHARE_OF_STRINGS))
+    if phase.cost_of:
+        cost = median(after["processor_us"] / before["processor_us"]
+                      for after, before in zip(kiwi, run["rows"][phase.cost_of]["Kiwi"]))
+        targets.append((f"processor at most {UNCOVERED_COST} × ({cost:.3f})", cost <= UNCOVERED_COST))
 
-    def with_cache_figures(rounds):
+    def other_figures(rounds):
+        if "note" in rounds[-1]:
+            return f", {rounds[-1]['note']}"
         hits = f", {summary(rounds, 'hit_percent'):.1f} % hits" if "hit_percent" in phase.no_worse else ""
         if workload.persistence != "cache":
             return hits
@@ -129,8 +142,8 @@ def row_cells(run, workload, phase):
         values = ratios(kiwi, peer)
         return f"**{cell(values, 1, 2)}**" if median(values) < 1 else cell(values, 1, 2)
     columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row,
-               [cell([each["rate"] for each in rounds], 1e3) + with_cache_figures(rounds) for rounds in sides],
-               [] if phase.load else ["", *map(ratio, peers)],
+               [cell([each["rate"] for each in rounds], 1e3) + other_figures(rounds) for rounds in sides],
+               [] if phase.load or phase.rate else ["", *map(ratio, peers)],
                [f"{summary(rounds, 'processor_us'):.1f}" for rounds in sides if "processor_us" in rounds[0]],
                [f"{summary(rounds, 'p99_ms'):.1f}" for rounds in sides],
                [f"{summary(rounds, 'p999_ms'):.1f}" for rounds in sides],

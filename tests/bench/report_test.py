@@ -4,6 +4,7 @@ from xml.etree import ElementTree
 import report
 
 HOT = "SET 1,000 hot keys of that 1 GB, pipeline 16"
+PEAKS = {"peak_bytes": 1 << 20, "private_bytes": 1 << 20}
 
 
 def turn(rate, max_ms):
@@ -43,6 +44,13 @@ def test_small_documents_are_compared_with_strings(tmp_path):
     rates = {"SET JSON text": 100, "JSON.SET a document": 80, "GET JSON text": 200, "JSON.GET a document": 120}
     page = generate(tmp_path, {f"{title}, 100 B": {"Kiwi": [turn(rate, 5)]} for title, rate in rates.items()})
     assert "0.7 × strings (0.80): yes" in page and "0.7 × strings (0.60): **no**" in page
+
+
+def test_an_index_may_cost_other_writes_two_percent(tmp_path):
+    page = generate(tmp_path, {
+        "Search: HSET without any index, pipeline 16": {"Kiwi": [turn(100, 5) | PEAKS | {"processor_us": 2.0}]},
+        "Search: HSET outside an index, pipeline 16": {"Kiwi": [turn(100, 5) | PEAKS | {"processor_us": 2.1}]}})
+    assert "processor at most 1.02 × (1.050): **no**" in page
 
 
 def test_titles_are_unique():

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 50 minutes with one peer, and 15 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 65 minutes with one peer, and 15 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -25,6 +25,7 @@ from dataclasses import dataclass, replace
 
 import against
 import report
+import search
 from testing import certificates, npm, paths
 from testing.cluster import Cluster
 from testing.ports import free_port
@@ -34,7 +35,7 @@ from testing.wait import wait_until
 from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PERSISTENCE, WORKLOADS
 
 PEERS = ("valkey", "redis")
-JSON_PEER = "kvrocks"
+KVROCKS = "kvrocks"
 BUILD = paths.build_dir / "bench"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 PHASE_LIMIT_SECONDS = 900  # A phase fails if it lasts this much longer than planned.
@@ -59,7 +60,7 @@ class Side:
 
 def find_peer(name, given):
     """Returns the best available build of a peer, or None."""
-    program = name if name == JSON_PEER else f"{name}-server"
+    program = name if name == KVROCKS else f"{name}-server"
     candidates = ((paths.ROOT / ".cache/peers" / name / "bin" / program, "from conda-forge"),
                   (program, "installed on the machine"),
                   (paths.ROOT / ".cache" / name / "src" / program, "the tests' reference server"))
@@ -70,11 +71,11 @@ def find_peer(name, given):
 
 
 class Kvrocks(Server):
-    """Syncs each write. It ignores `args`, because it has other options than Redis."""
+    """It has other options than Redis, so `args` decide only whether it syncs each write."""
 
     def command_line(self):
         return [self.binary, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder,
-                "--rocksdb.write_options.sync", "yes"]
+                "--rocksdb.write_options.sync", "yes" if self.args["appendfsync"] == "always" else "no"]
 
 
 def discard(server):
@@ -183,7 +184,7 @@ class Bench:
         workload = workload.scaled(self.args.scale, self.args.data_scale)
         if workload.phases[-1].load:
             workload = self.with_fixed_rate(workload, next((side for side in sides if not side.is_kiwi), sides[0]))
-        turn = self.replacement_turn if workload.kind == "replacement" else self.plain_turn
+        turn = {"replacement": self.replacement_turn, "search": self.search_turn}.get(workload.kind, self.plain_turn)
         sides = [side for side in sides if side.is_kiwi or not workload.kiwi_only]
         rows = {}
         for i in range(self.args.rounds or workload.rounds):
@@ -218,7 +219,7 @@ class Bench:
             for node in cluster.servers:
                 stack.callback(discard, node)
             return [cluster.start().wait_serving(), *cluster.followers()]
-        kind = Kvrocks if workload.documents and not side.is_kiwi else Server
+        kind = Kvrocks if workload.peer == KVROCKS and not side.is_kiwi else Server
         servers = [kind(options, binary=side.binary, folder=self.folder / f"node{i}", tls=workload.tls)
                    for i in range(workload.nodes)]
         for server in servers:
@@ -245,6 +246,10 @@ class Bench:
             for phase in workload.phases:
                 figures[phase.title] = self.run_phase(workload, phase, side, servers, stack)
         return {title: each for title, each in figures.items() if title}
+
+    def search_turn(self, workload, side):
+        with contextlib.ExitStack() as stack:
+            return search.turn(self, workload, side, stack)
 
     def run_phase(self, workload, phase, side, servers, stack):
         """Returns the client's totals, the processor time of all servers, and the highest peak of any."""
@@ -297,6 +302,8 @@ class Bench:
                     f"wait_replicas={wait_replicas}", *(f"command={c}" for c in phase.commands)]
         command += [f"{name}={getattr(phase, name)}"
                     for name in ("keys", "value_bytes", "pipeline", "seconds", "requests", "distribution", "rate")]
+        if phase.file:
+            command.append(f"file={phase.file}")
         if workload.tls:
             command += [f"tls_{name}={getattr(certificates.client(), name)}" for name in ("ca", "cert", "key")]
         deadline = time.monotonic() + phase.seconds + PHASE_LIMIT_SECONDS
@@ -331,22 +338,21 @@ def compare_peers(bench, workloads):
     args = bench.args
     given = dict(peer.split("=", 1) for peer in args.peer)
     names = args.peers.split(",") if args.peers else (*PEERS, *given)
-    found = {name: find_peer(name, given) for name in names if name != JSON_PEER}
+    found = {name: find_peer(name, given) for name in names if name != KVROCKS}
     sides = [Side("Kiwi", args.kiwi_binary), *filter(None, found.values())]
     if len(sides) == 1:
         sys.exit(f"found no server for {', '.join(found)}; run deps/peers.sh, or use --peer")
-    if any(workload.documents for workload in workloads):
-        found[JSON_PEER] = find_peer(JSON_PEER, given)
-    json_peers = list(filter(None, [found.get(JSON_PEER)]))
+    found |= {workload.peer: find_peer(workload.peer, given) for workload in workloads if workload.peer}
     run = {"date": time.strftime("%Y-%m-%d"), "machine": report.machine(), "load": os.getloadavg()[0],
-           "sides": [side.describe() for side in sides + json_peers],
+           "sides": [side.describe() for side in (sides[0], *found.values()) if side],
            "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
            "rows": {}, "failures": {}}
     BUILD.mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         try:
-            run["rows"] |= bench.measure(workload, sides[:1] + json_peers if workload.documents else sides)
+            own = [sides[0], found[workload.peer]] if workload.peer else sides
+            run["rows"] |= bench.measure(workload, list(filter(None, own)))
         except (AssertionError, OSError, RuntimeError, ServerFailure, subprocess.SubprocessError) as error:
             print(f"{workload.name} failed: {error}", file=sys.stderr, flush=True)
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]

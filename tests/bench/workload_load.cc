@@ -17,6 +17,8 @@
 //   command            A weight and a template, such as "9 GET {key}". It may be repeated. The
 //                      fields are {key}, {value}, {document}, {score}, {ttl} and {missed}. The last
 //                      is a key that a GET did not find, or else a drawn key: that is cache-aside.
+//   file               Instead of commands, send the requests of this file in order, again and
+//                      again. Each is a line with its size, followed by that many bytes of RESP.
 //   wait_replicas      If this is not 0, each pipeline ends with WAIT for so many replicas.
 //
 // The client prints one JSON object for each second, and a last one for the whole run. A wait lasts
@@ -26,6 +28,7 @@
 
 #include <cerrno>
 #include <deque>
+#include <fstream>
 #include <iterator>
 #include <sstream>
 #include <utility>
@@ -71,6 +74,7 @@ struct Options {
   uint64_t ttl = 60;
   Distribution distribution = Distribution::kUniform;
   std::vector<Template> commands;  // Each template occurs as often as its weight says.
+  bool in_order = false;           // Otherwise the commands are drawn at random.
   tls::ContextOptions tls;
 };
 
@@ -101,6 +105,16 @@ void AddCommand(const std::string& text, std::vector<Template>* commands) {
     if (field == Field::kLiteral) AppendBulk(word, &command.pieces.back().text);
   }
   commands->insert(commands->end(), weight, command);
+}
+
+void ReadRequests(const std::string& path, std::vector<Template>* commands) {
+  std::ifstream in(path, std::ios::binary);
+  for (size_t size = 0; in >> size && in.ignore();) {
+    std::string request(size, '\0');
+    in.read(request.data(), static_cast<std::streamsize>(size));
+    commands->emplace_back().pieces.push_back({Field::kLiteral, std::move(request)});
+  }
+  if (!in.eof()) Fail("cannot read the requests in " + path);
 }
 
 Distribution ParseDistribution(const std::string& name) {
@@ -138,6 +152,9 @@ void SetOption(const std::string& name, const std::string& value, Options* o) {
     o->tls.client.key_file = value;
   } else if (name == "command") {
     AddCommand(value, &o->commands);
+  } else if (name == "file") {
+    ReadRequests(value, &o->commands);
+    o->in_order = true;
   } else {
     Fail("unknown option " + name);
   }
@@ -170,7 +187,8 @@ class Generator {
 
   // Appends one request. Returns its key if it is a GET, and otherwise kNotARead.
   uint32_t Append(std::string* out) {
-    const Template& command = options_.commands[Random() % options_.commands.size()];
+    const uint64_t choice = options_.in_order ? next_command_++ : Random();
+    const Template& command = options_.commands[choice % options_.commands.size()];
     uint32_t key = kNotARead;
     for (const auto& [field, text] : command.pieces) {
       switch (field) {
@@ -266,6 +284,7 @@ class Generator {
   std::deque<uint32_t> missed_;
   std::vector<uint64_t> value_ = std::vector<uint64_t>(options_.value_bytes / 8 + 1);
   uint64_t next_key_ = 0;
+  uint64_t next_command_ = 0;
   // Every server sees the same choices in a phase. Values also differ between the phases.
   uint64_t choice_state_ = options_.requests + options_.pipeline;
   uint64_t value_state_ = uint64_t{std::random_device()()} << 32;

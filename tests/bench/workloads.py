@@ -6,6 +6,7 @@ CONNECTIONS = 50
 # Each request takes an idle connection, so there must be enough of them to cover a slow reply.
 FIXED_RATE_CONNECTIONS = 500
 SET, GET = ("1 SET {key} {value}",), ("1 GET {key}",)
+HSET = ("1 HSET {key} field {value}",)
 CACHE = ("9 GET {key}", "1 SET {missed} {value} EX {ttl}")
 LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZREVRANGE board 0 9 WITHSCORES")
 
@@ -20,6 +21,11 @@ LONGEST_WAIT_MS = 1000
 PEAK_MEMORY_RATIO = 1.3
 # Small documents must reach this share of the throughput of their text in strings.
 SHARE_OF_STRINGS = 0.7
+# An index may raise the processor time of a write to a key that it does not cover by this factor.
+UNCOVERED_COST = 1.02
+# A tag or a range matches MATCHES documents, and each query returns PAGE of them.
+MATCHES, PAGE = 1000, 10
+DIMENSIONS, RECALL = 768, 0.95
 
 
 @dataclass(frozen=True)
@@ -33,6 +39,8 @@ class Phase:
     With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     `share_of` names another phase, of whose throughput Kiwi must reach SHARE_OF_STRINGS.
+    `cost_of` names another phase, whose processor time Kiwi may exceed by the factor UNCOVERED_COST.
+    search.py sets `file`, which has the requests of a phase without `commands`.
     """
     title: str
     commands: tuple
@@ -51,14 +59,16 @@ class Phase:
     load: float = 0
     rate: int = 0
     share_of: str = ""
+    cost_of: str = ""
+    file: str = ""
 
 
 @dataclass(frozen=True)
 class Workload:
-    """Phases that run in order on new servers. `kind` is "plain", "bullmq" or "replacement".
+    """Phases that run in order on new servers. `kind` is "plain", "bullmq", "replacement" or "search".
 
     With `slow_ms`, each sync and each message between two nodes takes that long. Only Kiwi can inject such faults.
-    With `documents`, Kvrocks replaces the peers, whose packages lack JSON.
+    `peer` replaces the usual peers, whose packages lack JSON and search. With `alone`, Kiwi has no peer.
     """
     name: str
     rounds: int
@@ -69,11 +79,12 @@ class Workload:
     tls: bool = False
     nodes: int = 1
     slow_ms: int = 0
-    documents: bool = False
+    peer: str = ""
+    alone: bool = False
 
     @property
     def kiwi_only(self):
-        return self.kind == "replacement" or self.slow_ms > 0
+        return self.alone or self.slow_ms > 0
 
     def scaled(self, time, data):
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
@@ -133,7 +144,21 @@ def documents(size, value_bytes, keys, beside_strings=False):
         phase("JSON.SET a member", "JSON.SET {key} $.n {score}"),
         phase("JSON.GET a member", "JSON.GET {key} $.last"),
         phase("JSON.NUMINCRBY", "JSON.NUMINCRBY {key} $.n 1"),
-        phase("JSON.ARRAPPEND", "JSON.ARRAPPEND {key} $.a {score}")), documents=True)
+        phase("JSON.ARRAPPEND", "JSON.ARRAPPEND {key} $.a {score}")), peer="kvrocks")
+
+
+def queries(title, seconds=5, **target):
+    return Phase(f"Search: {title}", (), 1, seconds=seconds, **target)
+
+
+def search(name, rounds, what, documents, *phases, **peer):
+    """Returns a workload of search.py. It syncs once a second, so that the load measures the index and not the disk."""
+    load = fill(f"Search: index {what}", documents, commands=())
+    return Workload(f"search-{name}", rounds, (load, *phases), "everysec", kind="search", **peer)
+
+
+def uncovered(title, **target):
+    return Phase(title, HSET, 100_000, pipeline=16, seconds=3, **target)
 
 
 NO_STALL = {"ratio": 1.2, "no_worse": ("max_ms",)}
@@ -194,7 +219,22 @@ WORKLOADS = (
     documents("100 B", 100, 200_000, beside_strings=True),
     documents("30 KB", 30 * KB, 2000),
     documents("500 KB", 500 * KB, 200),
+    search("filters", 2, "a million hashes by two tags and a number", 1_000_000,
+           queries("a tag", ratio=1.0), queries("a range", ratio=1.0), queries("a tag and a range, sorted", ratio=1.0),
+           Phase("Search: 2,000 SETs a second, without queries", SET, 100_000, seconds=5, rate=2000),
+           Phase("Search: 2,000 SETs a second, beside tag queries", SET, 100_000, seconds=5, rate=2000),
+           peer="kvrocks"),
+    search("texts", 1, "100,000 texts of 1 KB", 100_000, queries("two frequent words"), alone=True),
+    search("vectors", 1, f"100,000 vectors of {DIMENSIONS} dimensions", 100_000,
+           queries(f"the {PAGE} nearest vectors, at a recall of {RECALL}", 15, ratio=1.0), peer="redis"),
+    Workload("search-uncovered", 9, (
+        fill("", 100_000, 64, HSET),
+        uncovered("Search: HSET without any index, pipeline 16"),
+        Phase("", ("1 FT.CREATE index PREFIX 1 doc: SCHEMA field TAG",), 1, requests=1),
+        uncovered("Search: HSET outside an index, pipeline 16", cost_of="Search: HSET without any index, pipeline 16")),
+        "cache", alone=True),
     Workload("replacement", 1, (
         fill("", 500_000),
-        Phase("Three nodes, SET 1 KB, one member replaced", SET, 500_000, KB, seconds=600)), kind="replacement"),
+        Phase("Three nodes, SET 1 KB, one member replaced", SET, 500_000, KB, seconds=600)),
+        kind="replacement", alone=True),
 )
