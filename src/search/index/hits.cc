@@ -64,8 +64,9 @@ std::optional<std::string> SortKeyText(const Request& request, const Hit& hit) {
   if (const auto* text = std::get_if<std::string>(&hit.sort_key)) return "$" + *text;
   const double* const number = std::get_if<double>(&hit.sort_key);
   if (number == nullptr || !request.sort) return std::nullopt;
-  // RediSearch reports a number that it loads from a hash as a string.
-  const bool is_loaded = !request.schema->on_json && request.sort->field &&
+  // RediSearch reports a number as a string if it comes from loading the whole hash.
+  const bool is_loaded = !request.schema->on_json && !request.returned && !request.no_content &&
+                         request.sort->field &&
                          !request.schema->fields[*request.sort->field].sortable;
   return is_loaded ? fmt::format("${}", *number) : fmt::format("#{:.17g}", *number);
 }

@@ -62,9 +62,8 @@ def matches(case, reply):
 
 def cause_of(case, reply):
     """Returns the deliberate difference that explains a mismatch, or None."""
-    query = case["command"][2]
-    if query.count("'") > 1:
-        return "single quotes separate words"
+    if case["command"][2].count("'") > 1 and not isinstance(reply, RespError):
+        return "two apostrophes are a syntax error in Redis, and separate words in Kiwi"
     return None
 
 
