@@ -26,6 +26,11 @@ JSON_INTRO = """# JSON commands
 so a string needs its double quotes. Without a `path`, a command uses the legacy path `.`, which is the whole document.
 All commands have the ACL category `@json`."""
 
+SEARCH_INTRO = """# Search commands
+
+[Search documents](../guides/search.md) explains schemas, queries, limits and the differences from Redis. All commands
+have the ACL category `@search`."""
+
 OPTIONS_INTRO = """# Options
 
 Use these names on the command line (`--raft.fsync no`) and with CONFIG, and in a `redis.conf`. In an INI file, write
@@ -69,12 +74,13 @@ def commands_page(node, reference):
     return "\n\n".join(parts) + "\n"
 
 
-def json_page(node):
-    lines = [NOTICE, "", JSON_INTRO, "", "| command | effect |", "|---|---|"]
-    for name in map(bytes.decode, sorted(node.command("COMMAND", "LIST", "FILTERBY", "MODULE", "ReJSON"))):
+def module_page(node, module, intro):
+    lines = [NOTICE, "", intro, "", "| command | effect |", "|---|---|"]
+    for name in map(bytes.decode, sorted(node.command("COMMAND", "LIST", "FILTERBY", "MODULE", module))):
         docs = as_dict(node.command("COMMAND", "DOCS", name)[1])
-        if "arguments" in docs:
-            usage = " ".join([name.upper().replace("|", " "), *map(syntax, docs["arguments"])]).replace("|", "\\|")
+        if "subcommands" not in docs and not name.endswith("|help"):
+            words = [name.upper().replace("|", " "), *map(syntax, docs.get("arguments", []))]
+            usage = " ".join(words).replace("|", "\\|")
             lines.append(f"| `{usage}` | {table_cell(docs['summary'])} |")
     return "\n".join(lines) + "\n"
 
@@ -108,7 +114,9 @@ def options_page(node):
 
 def pages(node, reference):
     """Returns {path: text} for all pages, given a running kiwi-server and a running reference server."""
-    return {FOLDER / "commands.md": commands_page(node, reference), FOLDER / "json.md": json_page(node),
+    return {FOLDER / "commands.md": commands_page(node, reference),
+            FOLDER / "json.md": module_page(node, "ReJSON", JSON_INTRO),
+            FOLDER / "search.md": module_page(node, "search", SEARCH_INTRO),
             FOLDER / "options.md": options_page(node)}
 
 

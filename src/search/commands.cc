@@ -98,7 +98,7 @@ bool DeleteIndexedKeys(Context& ctx) {
   const IndexRef index = ctx.server->search->Find(ctx.args[1]);
   if (index == nullptr) return fail(kUnknownIndex);
   if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
-  if (index->schema()->fields.empty()) return fail(index->Observe(0).fault.message());
+  if (index->schema()->fields.empty()) return fail(index->state().fault.message());
   for (uint64_t cursor = 0;;) {
     const request::WriteResult step = request::ExecuteInternalWrite(
         ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));

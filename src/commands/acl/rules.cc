@@ -25,8 +25,8 @@ namespace {
 // prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
-    "@bloom", "@cms", "@cuckoo", "@search", "@tdigest", "@timeseries", "@topk", "_ft.", "bf.",
-    "cf.", "cms.", "ft.", "json.", "search.", "tdigest.", "timeseries.", "topk.", "ts.",
+    "@bloom", "@cms", "@cuckoo", "@tdigest", "@timeseries", "@topk", "_ft.", "bf.", "cf.", "cms.",
+    "ft.", "json.", "search.", "tdigest.", "timeseries.", "topk.", "ts.",
     // Arrays and vector sets
     "@array", "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo",
     "arinsert", "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan",

@@ -96,6 +96,8 @@ void Index::Discard() {
   if (!view_->empty()) discarded_.push_back(Install({}));
   Finish(std::exchange(queued_, {}));
   Finish(std::exchange(taken_, {}));
+  rejected_by_time_.clear();
+  rejected_.clear();
   scan_ = {};
   built_ = false;
   failures_ = {};
@@ -115,15 +117,19 @@ std::shared_ptr<const View> Index::Install(View view) {
   return std::exchange(view_, std::make_shared<const View>(std::move(view)));
 }
 
-Index::State Index::Observe(size_t queued_max) const {
+Index::State Index::Observe(size_t queued_max, int64_t now_ms) const {
   MutexLock lock(mu_);
   State state{
       .fault = fault_, .built = built_, .dropped = dropped_, .version = version_, .view = view_};
   if (queued_.size() + taken_.size() > queued_max) return state;
-  std::vector<std::string>& keys = state.queued.emplace(queued_.begin(), queued_.end());
-  for (const std::string& key : taken_) {
-    if (!queued_.contains(key)) keys.push_back(key);
+  std::vector<std::string> keys(queued_.begin(), queued_.end());
+  keys.insert(keys.end(), taken_.begin(), taken_.end());
+  for (const auto& [due_ms, key] : rejected_by_time_) {
+    if (due_ms > now_ms) break;
+    if (keys.size() == queued_max) return state;
+    keys.emplace_back(key);
   }
+  state.queued = std::move(keys);
   return state;
 }
 
@@ -191,11 +197,23 @@ void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
     Finish(done);
     queued_.merge(taken_);
     Finish(std::exchange(taken_, {}));  // These keys have been queued again meanwhile.
+    NoteRejected(work);
     built_ = work.scan.ended();
     ++version_;
     published_ns_ = SystemClock().MonotonicNs();
   }
   if (work.scan.ended()) ResumeAll();
+}
+
+void Index::NoteRejected(const Work& work) {
+  for (const std::string& key : work.keys) {
+    const auto known = rejected_.find(key);
+    if (known == rejected_.end()) continue;
+    rejected_by_time_.erase({known->second, key});
+    rejected_.erase(known);
+  }
+  for (const auto& hash : work.rejected)
+    rejected_by_time_.emplace(hash.second, rejected_.insert(hash).first->first);
 }
 
 void Index::SetFault(Status fault) {

@@ -10,12 +10,15 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <tuple>
 #include <unordered_set>
+#include <utility>
 #include <vector>
 
 #include "base/hash.h"
@@ -112,6 +115,8 @@ class Index {
     uint64_t epoch = 0;
     std::vector<std::string> keys = {};
     ScanPosition scan = {};
+    // The hashes that could not be indexed, but will change when a field expires, with that time.
+    std::vector<std::pair<std::string, int64_t>> rejected = {};
   };
 
   // `keyspace` and `backlog` must outlive every call.
@@ -131,8 +136,11 @@ class Index {
   void Drop() KIWI_EXCLUDES(mu_);
 
   // --- for queries ---
-  // The result is complete if the caller holds all stripes. It lists up to `queued_max` keys.
-  State Observe(size_t queued_max) const KIWI_EXCLUDES(mu_);
+  // The result is complete if the caller holds all stripes. It lists up to `queued_max` keys, which
+  // may repeat. A rejected hash counts as queued if a field has expired at `now_ms`.
+  State Observe(size_t queued_max, int64_t now_ms) const KIWI_EXCLUDES(mu_);
+  // Returns the state without the queued keys.
+  State state() const { return Observe(0, 0); }
   // Calls `resume` once the index is built and has changed since `version`, or at the next
   // ResumeAll. It runs on any thread, perhaps before Await returns, and must not block.
   void Await(uint64_t version, std::function<void()> resume) KIWI_EXCLUDES(mu_);
@@ -175,6 +183,7 @@ class Index {
   void Discard() KIWI_REQUIRES(mu_);
   // Removes `keys` from the backlog.
   void Finish(const Keys& keys) KIWI_REQUIRES(mu_);
+  void NoteRejected(const Work& work) KIWI_REQUIRES(mu_);
   // Returns the old view, which the caller should free after it has released mu_.
   std::shared_ptr<const View> Install(View view) KIWI_REQUIRES(mu_);
 
@@ -191,6 +200,8 @@ class Index {
   std::vector<std::shared_ptr<const View>> discarded_ KIWI_GUARDED_BY(mu_);
   Keys queued_ KIWI_GUARDED_BY(mu_);
   Keys taken_ KIWI_GUARDED_BY(mu_);  // The keys of the indexer's current round.
+  std::map<std::string, int64_t, std::less<>> rejected_ KIWI_GUARDED_BY(mu_);  // See Work.
+  std::set<std::pair<int64_t, std::string_view>> rejected_by_time_ KIWI_GUARDED_BY(mu_);
   ScanPosition scan_ KIWI_GUARDED_BY(mu_);
   bool built_ KIWI_GUARDED_BY(mu_) = false;
   bool dropped_ KIWI_GUARDED_BY(mu_) = false;

@@ -41,23 +41,24 @@ constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 // The documents that the indexer copies out of the keyspace for one segment.
 class Indexer::Batch {
  public:
-  Batch(keyspace::Keyspace* keyspace, Index* index) : keyspace_(*keyspace), index_(*index) {}
+  Batch(keyspace::Keyspace* keyspace, Index* index, Index::Work* work)
+      : keyspace_(*keyspace), index_(*index), work_(*work) {}
 
-  // Reads the queued keys, and removes from `keys` those for which the batch has no room.
-  void ReadKeys(std::vector<std::string>* keys) {
+  // Reads the queued keys, and removes from the work those for which the batch has no room.
+  void ReadKeys() {
     size_t read = 0;
-    for (; read < keys->size() && !full(); ++read) {
-      const std::string& key = (*keys)[read];
+    for (; read < work_.keys.size() && !full(); ++read) {
+      const std::string& key = work_.keys[read];
       const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
                                       keyspace::LockMode::kShared);
       if (const keyspace::Object* const object = StoredKeys().FindNoTouch(key)) Add(*object);
     }
-    keys->resize(read);
+    work_.keys.resize(read);
   }
 
   // Continues the scan. Its keys differ from the queued ones, which it had passed before.
-  void Scan(Index::Work* work) {
-    ScanPosition& at = work->scan;
+  void Scan() {
+    ScanPosition& at = work_.scan;
     for (size_t steps = 0; !at.ended() && steps < kBatchScanSteps && !full(); ++steps) {
       const auto slot = static_cast<uint16_t>(at.slot);
       const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
@@ -68,7 +69,7 @@ class Indexer::Batch {
       };
       at.cursor = StoredKeys().Scan(at.cursor, kKeysPerHold, visit, slot);
       if (at.cursor == 0) ++at.slot;
-      index_.NoteScan(*work);
+      index_.NoteScan(work_);
     }
   }
 
@@ -91,6 +92,8 @@ class Indexer::Batch {
     Result<Document> document = CopyDocument(*index_.schema(), object, /*now_ms=*/0);
     if (!document.ok()) {
       ++failures_;
+      if (object.has_expiring_fields())
+        work_.rejected.emplace_back(object.key(), DueMs(object, /*now_ms=*/0));
       return index_.NoteFailure(object.key(), document.status());
     }
     bytes_ += document->memory_bytes();
@@ -99,6 +102,7 @@ class Indexer::Batch {
 
   keyspace::Keyspace& keyspace_;
   Index& index_;
+  Index::Work& work_;
   std::vector<Document> documents_;
   size_t bytes_ = 0;
   uint64_t failures_ = 0;
@@ -178,9 +182,9 @@ bool Indexer::Advance(Index& index) {
   if (work.keys.empty() && !scans) return false;
 
   const CrashNote note(catalog_.crash_path(), index.name());
-  Batch batch(&keyspace_, &index);
-  batch.ReadKeys(&work.keys);
-  if (scans) batch.Scan(&work);
+  Batch batch(&keyspace_, &index, &work);
+  batch.ReadKeys();
+  if (scans) batch.Scan();
   std::shared_ptr<const Segment> segment;
   if (!batch.documents().empty()) {
     StopCheck stop([this] { return thread_.stopping(); });

@@ -62,7 +62,7 @@ class Indexer {
   uint64_t stuck_finished_ = UINT64_MAX;  // Backlog::finished when a wait last timed out.
   // Only the thread uses these.
   int64_t next_round_ns_ = 0;
-  int64_t room_until_ns_ = 0;  // The machine's memory need not be checked before this time.
+  int64_t room_until_ns_ = 0;   // The machine's memory need not be checked before this time.
   bool out_of_memory_ = false;  // A build of the current round has paused.
 
   Mutex mu_;

@@ -172,12 +172,12 @@ class LocalQuery {
 
   // Finds the view, and the keys for which it cannot answer.
   Status Observe(const Db& db) {
-    Index::State state = index_.Observe(kChangedKeysMax);
+    ObserveTimeAndSlots(db);
+    Index::State state = index_.Observe(kChangedKeysMax, RunningMs(db));
     if (options_.busy_version != nullptr) *options_.busy_version = state.version;
     KIWI_RETURN_IF_ERROR(state.fault);
     if (state.dropped || !state.queued || (!state.built && db.size() > kChangedKeysMax))
       return Lags();
-    ObserveTimeAndSlots(db);
     if (state.built) {
       view_ = *state.view;
       changed_ = std::move(*state.queued);
@@ -216,16 +216,21 @@ class LocalQuery {
     for (uint16_t slot = 0; slot < kSlotCount; ++slot) unserved_[slot] = !slots.serves(slot);
   }
 
+  // Returns the time up to which expiries matter to the query (keyspace/due_keys.h).
+  int64_t RunningMs(const Db& db) const {
+    return db.access().due_keys() == nullptr ? expiry_ms_ : db.display_ms();
+  }
+
   static std::span<const DocId> DueDocs(const Part& part, int64_t now_ms) {
     const std::span<const DocId> due = part.segment->DueAt(now_ms);
     return due.subspan(std::min(due.size(), part.dead_due));
   }
 
-  // Any document that has expired since the last entry may decide the answer (keyspace/due_keys.h).
+  // Any document that has expired since the last entry may decide the answer.
   void NoteDueKeys(const Db& db, const Part& part) const {
     keyspace::DueKeys* const due = db.access().due_keys();
     if (due == nullptr) return;
-    const std::span<const DocId> docs = DueDocs(part, std::max(due->now_ms(), expiry_ms_));
+    const std::span<const DocId> docs = DueDocs(part, RunningMs(db));
     for (const DocId doc : docs.subspan(DueDocs(part, expiry_ms_).size())) {
       if (part.IsDead(doc)) continue;
       due->Met(0, part.segment->key(doc), part.segment->due_ms(doc), expiry_ms_);

@@ -27,7 +27,7 @@ constexpr health::Kind kIndexFailed = {
 // Describes the build of the first index that is neither built nor failed.
 std::string DescribeBuild(const Indexes& indexes) {
   for (const std::shared_ptr<Index>& index : indexes) {
-    const Index::State state = index->Observe(0);
+    const Index::State state = index->state();
     if (state.built || state.dropped || !state.fault.ok()) continue;
     return fmt::format("queries wait for the search index {}, of which {} % are built",
                        index->name(), index->Describe().scanned_slots * 100 / kSlotCount);
@@ -127,7 +127,7 @@ Result<Answer> Service::Search(Index& index, const Request& request, QueryOption
 Result<IndexInfo> Service::Describe(Index& index, const QueryOptions& options) {
   IndexInfo info = index.Describe();
   info.pending_graphs = merger_.CountPending(index);
-  if (const Status fault = index.Observe(0).fault; !fault.ok()) {
+  if (const Status fault = index.state().fault; !fault.ok()) {
     info.last_error = fault.message();
     return info;
   }
@@ -157,7 +157,7 @@ void Service::CheckConditions(health::ConditionList& out) {
     MutexLock lock(mu_);
     std::erase_if(loading_, [&loading](const std::weak_ptr<Index>& weak) {
       std::shared_ptr<Index> index = weak.lock();
-      if (index == nullptr || index->Observe(0).built) return true;
+      if (index == nullptr || index->state().built) return true;
       loading.push_back(std::move(index));
       return false;
     });
@@ -167,7 +167,7 @@ void Service::CheckConditions(health::ConditionList& out) {
   out.Check(kIndexBuilding, unready ? "" : DescribeBuild(*indexes), {.after_ms = 1000});
   Status fault = catalog_.disabled();
   for (const std::shared_ptr<Index>& index : *indexes) {
-    if (fault.ok()) fault = index->Observe(0).fault;
+    if (fault.ok()) fault = index->state().fault;
   }
   // Leave out the code of the error reply.
   out.Check(kIndexFailed, std::string(fault.message().substr(fault.message().find(' ') + 1)));

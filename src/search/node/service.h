@@ -50,8 +50,8 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   // Runs a query whose schema is the index's. The message of an error is the reply for the client.
   // After kBusy, the caller may wait with Await, and must then Find the index again.
   Result<Answer> Search(Index& index, const Request& request, QueryOptions options);
-  // Counts the documents exactly, like a query. During a long build it reports the progress instead.
-  // Errors are those of Search.
+  // Counts the documents exactly, like a query. During a long build it reports the progress
+  // instead. Errors are those of Search.
   Result<IndexInfo> Describe(Index& index, const QueryOptions& options);
 
   // Calls `resume` when a query that got kBusy should try again, and at the next Tick at the

@@ -109,7 +109,7 @@ def test_replies_match_redis(node, reference):
     for call in CALLS:
         a, b = both(*call)
         if call == ("acl", "cat"):
-            a, b = sorted(a), sorted([*b, b"json"])
+            a, b = sorted(a), sorted([*b, b"json", b"search"])
         expect(a == b and type(a) is type(b), call, a, b)
     for i, rules in enumerate(RULES):
         name = f"u{i}"

@@ -65,6 +65,8 @@ EXAMPLES = f"""
     JSON.ARRTRIM j0 $.a 1 -2; JSON.GET j0; JSON.GET j0 INDENT VALUE $..*; JSON.GET j1 NEWLINE VALUE $[?@==$.a] VALUE
     JSON.MGET j0 j1 $; JSON.TYPE j0 $..*; JSON.STRLEN j0 $.s; JSON.ARRLEN j0 $..a; JSON.ARRINDEX j0 $.a TEXT 1 -1
     JSON.OBJLEN j0; JSON.OBJKEYS j0 $; JSON.RESP j0 $..*; JSON.DEBUG MEMORY j0 $.*
+    FT.CREATE new PREFIX 1 VALUE SCHEMA f1 TAG; FT.CREATE new ON JSON SCHEMA $.s AS s TEXT; FT.DROPINDEX index
+    FT.SEARCH index * LIMIT 0 0; FT.SEARCH index VALUE RETURN 1 f1; FT.SEARCH index @f1:{{1}} SORTBY f1; FT.INFO index
 """
 # The reference has the commands that take these options, but not the options.
 NEWER_OPTIONS = {b"IFNE", b"IFDEQ", b"IFDNE", b"BYPOLYGON", b"KEEPREF", b"DELREF", b"ACKED",

@@ -155,6 +155,8 @@ class Side:
 
     def _prepare(self, scenario):
         self.write(("FLUSHALL",), *[("RESTORE", key, *value, "ABSTTL") for key, value in scenario.stored.items()])
+        if scenario.command.group == "search":
+            self.write(("FT.CREATE", "index", "PREFIX", 1, "k", "SCHEMA", "f1", "TAG", "f2", "TEXT"))
         self._catch_up()
         self._condition.after_load(self, scenario)
         redirect = ("REDIRECT", self._listener_id) if scenario.tracking == "ON" else ()

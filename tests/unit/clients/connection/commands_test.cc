@@ -39,7 +39,8 @@ TEST_F(ConnectionTest, HelloChoosesTheProtocol) {
   EXPECT_EQ(reply,
             "{\"server\": \"redis\", \"version\": \"7.2.4\", \"proto\": 3, \"id\": 7, \"mode\": "
             "\"standalone\", \"role\": \"master\", \"modules\": [{\"name\": \"ReJSON\", "
-            "\"ver\": 80000, \"path\": \"\", \"args\": []}]}");
+            "\"ver\": 80000, \"path\": \"\", \"args\": []}, {\"name\": \"search\", "
+            "\"ver\": 21020, \"path\": \"\", \"args\": []}]}");
   EXPECT_EQ(Do("HELLO 4"), "-NOPROTO unsupported protocol version");
   EXPECT_EQ(Do("HELLO x"), "-ERR Protocol version is not an integer or out of range");
   EXPECT_EQ(Do("HELLO 2 SETNAME"), "-ERR Syntax error in HELLO option 'SETNAME'");

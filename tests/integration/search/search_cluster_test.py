@@ -1,0 +1,61 @@
+"""Search on three nodes: followers, snapshots, a change of the leader, and the upgrade from version 0.9."""
+from testing import paths
+from testing.cluster import STEADY, wait_equal
+from testing.resp import error_of, ok
+from testing.upgrades import feature_level, restart_with
+from testing.wait import wait_until
+
+CREATE = ("FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", "n", "NUMERIC")
+HOLD = "raft.feature-level-max"
+
+
+def keys_with(server, number):
+    return ok(server.command("FT.SEARCH", "i", f"@n:[{number} {number}]", "NOCONTENT"))[1:]
+
+
+def test_every_node_finds_what_any_node_has_acknowledged(start_cluster):
+    cluster = start_cluster(STEADY)
+    leader, (first, second) = cluster.leader(), cluster.followers()
+    ok(first.command(*CREATE))
+    assert second.command(*CREATE) == "Index already exists"
+    for number in range(30):
+        ok(cluster.servers[number % 3].command("HSET", "d:1", "n", number))
+        assert [keys_with(server, number) for server in cluster.servers] == [[b"d:1"]] * 3
+
+    # The snapshot replaces the keys and the definitions of a node that has built its indexes.
+    ok(leader.command("FT.CREATE", "old", "SCHEMA", "t", "TAG"))
+    ok(second.command("FT.INFO", "old"))
+    second.stop()
+    for command in (("DEL", "d:1"), ("HSET", "d:2", "n", 29), ("FT.DROPINDEX", "old"),
+                    ("FT.CREATE", "new", "SCHEMA", "n", "TAG")):
+        ok(first.command(*command))
+    cluster.compact_logs()
+    second.start()
+    cluster.wait_serving()
+    leader.kill()
+    cluster.wait_serving()
+    assert keys_with(second, 29) == [b"d:2"] and second.command("FT._LIST") == [b"i", b"new"]
+    assert second.command("FT.SEARCH", "new", "@n:{29}", "NOCONTENT") == [1, b"d:2"]
+
+    ok(second.command("FT.DROPINDEX", "i", "DD"))
+    assert first.command("DBSIZE") == 0 and first.command("FT._LIST") == [b"new"]
+    wait_equal([first, second])
+
+
+def test_search_waits_for_the_last_node_of_version_0_9(start_cluster, pytestconfig):
+    """`make test-upgrade` passes the real version 0.9. Otherwise this build stands in for it, at feature level 1."""
+    cluster = start_cluster(STEADY | {HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())
+    ok(cluster.leader().command("HSET", "d:1", "n", 1))
+    upgraded = None
+    for server in (*cluster.followers(), cluster.leader()):
+        if upgraded:
+            assert "needs feature level 2" in error_of(upgraded.command(*CREATE))
+            assert "Unknown command" in error_of(upgraded.command(
+                "EVAL", "redis.call('INCR', 'scripts') return redis.call(unpack(ARGV))", 0, *CREATE))
+        server.args[HOLD] = 0
+        restart_with(upgraded := server, paths.kiwi_server())
+        cluster.wait_serving()
+    wait_until("the level rises", lambda: all(feature_level(server) == 2 for server in cluster.servers))
+    ok(upgraded.command(*CREATE))
+    assert [keys_with(server, 1) for server in cluster.servers] == [[b"d:1"]] * 3
+    wait_equal(cluster.servers)

@@ -1,0 +1,365 @@
+"""Search on one node: every way in which a document changes, transactions, users, builds, memory and crashes."""
+import pathlib
+import signal
+import threading
+
+import pytest
+
+from testing import replication
+from testing.cluster import wait_condition
+from testing.exposition import probe
+from testing.ports import free_port
+from testing.resp import as_dict, encode, error_of, info, ok, pairs, unanswered
+from testing.server import NO_DISK
+from testing.wait import join_all, wait_until
+
+OPTIONS = {"fault.enabled": "yes", "fault.file-layer": "no"}
+CREATE = ("FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", "t", "TAG", "n", "NUMERIC", "x", "TEXT")
+MANY = 5000  # A query does not index this many keys itself.
+
+
+@pytest.fixture
+def node(start_node):
+    return start_node(OPTIONS)
+
+
+def found(client, query="*", *options):
+    """Returns the keys that match, as strings."""
+    total, *keys = ok(client.command("FT.SEARCH", "i", query, "NOCONTENT", "LIMIT", 0, 10000, *options))
+    assert total == len(keys)
+    return [key.decode() for key in keys]
+
+
+def count(client, query="*"):
+    return ok(client.command("FT.SEARCH", "i", query, "LIMIT", 0, 0, "TIMEOUT", 60000))[0]
+
+
+def stat(client, name):
+    return int(info(client, "modules")[f"search_{name}"])
+
+
+def settle(client):
+    """Waits until the segments hold every document."""
+    wait_until("the indexer is idle", lambda: stat(client, "queued_keys") == stat(client, "building_indexes") == 0)
+
+
+def stall(client):
+    ok(client.command("FAULT.INJECT", "stalled-indexer"))
+
+
+def fill(client, documents, size=1):
+    for begin in range(0, documents, 1000):
+        list(map(ok, client.pipeline([("HSET", f"d:{i}", "t", "a", "n", i, "x", f"{i:0{size}}")
+                                      for i in range(begin, min(begin + 1000, documents))])))
+
+
+def search_threads(node):
+    names = []
+    for task in pathlib.Path(f"/proc/{node.process.pid}/task").iterdir():
+        try:
+            names.append((task / "comm").read_text().strip())
+        except OSError:
+            pass  # The thread has just ended.
+    return {"kiwi-indexer", "kiwi-merger"}.intersection(names)
+
+
+# --- changes ---
+
+# Each row begins with d:1 and d:2, whose tag is "a", and lists the keys that have this tag afterwards.
+CHANGES = [
+    ("HSET d:1 t b", "d:2"),
+    ("HSET d:3 t a; HSET other t a", "d:1 d:2 d:3"),
+    ("HDEL d:1 t", "d:2"),
+    ("DEL d:1; UNLINK d:2", ""),
+    ("SET d:1 text", "d:2"),
+    ("DEL d:1; JSON.SET d:1 $ {\"t\":\"a\"}", "d:2"),
+    ("SADD set 1; SUNIONSTORE d:1 set", "d:2"),
+    ("RENAME d:1 d:3", "d:2 d:3"),
+    ("RENAME d:1 outside", "d:2"),
+    ("SET outside 1; RENAME outside d:1", "d:2"),
+    ("COPY d:1 d:3; COPY d:1 d:4 DB 1", "d:1 d:2 d:3"),
+    ("MOVE d:1 1", "d:2"),
+    ("SELECT 1; HSET d:3 t a; MOVE d:3 0; HSET d:4 t a; SELECT 0", "d:1 d:2 d:3"),
+    ("SELECT 1; HSET d:3 t a; SELECT 0; SWAPDB 0 1", "d:3"),
+    ("SELECT 1; FLUSHDB; SELECT 0", "d:1 d:2"),
+    ("PEXPIRE d:1 0", "d:2"),
+    ("HPEXPIRE d:1 0 FIELDS 1 t", "d:2"),
+    ("HSET d:1 n malformed", "d:2"),
+    ("HSET d:1 n malformed; HSET d:1 n 5", "d:1 d:2"),
+    ("EVAL redis.call('HSET','d:3','t','a') 0", "d:1 d:2 d:3"),
+    ("HSET d:3 t a; DEBUG RELOAD", "d:1 d:2 d:3"),
+]
+
+
+@pytest.mark.parametrize("storage", [{}, NO_DISK], ids=["disk", "no-disk"])
+def test_a_query_sees_every_change_before_and_after_the_indexer(start_node, storage):
+    with start_node(OPTIONS | storage).client() as client:
+        for change, expected in CHANGES:
+            if storage and "RELOAD" in change:
+                continue
+            client.pipeline([("FLUSHALL",), CREATE, ("HSET", "d:1", "t", "a", "n", 1), ("HSET", "d:2", "t", "a")])
+            settle(client)
+            stall(client)
+            for command in change.split("; "):
+                ok(client.command(*command.split()))
+            assert found(client, "@t:{a}") == expected.split(), change
+            client.command("FAULT.CLEAR")
+            settle(client)
+            assert found(client, "@t:{a}") == expected.split(), change
+
+
+def test_the_test_above_notices_a_stale_index(client):
+    client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
+    settle(client)
+    client.pipeline([("FAULT.INJECT", "stale-index"), ("SET", "d:1", "text")])
+    assert client.command("FT.SEARCH", "i", "@t:{a}") == [1, b"d:1", []]
+
+
+def test_restored_keys_and_json_documents_are_indexed(client):
+    client.pipeline([("FT.CREATE", "i", "ON", "JSON", "PREFIX", 2, "d:", "d:1", "SCHEMA", "$.t", "AS", "t", "TAG"),
+                     ("JSON.SET", "d:1", "$", '{"t":"a"}'), ("HSET", "d:hash", "t", "a")])
+    settle(client)
+    client.pipeline([("RESTORE", "d:2", 0, client.command("DUMP", "d:1")), ("JSON.SET", "d:1", "$.t", '"b"')])
+    assert client.command("FT.SEARCH", "i", "@t:{a}") == [1, b"d:2", [b"$", b'{"t":"a"}']]
+
+
+def test_each_index_gets_the_keys_of_its_prefixes(client):
+    prefixes = ["", "a", "aa", "ab", "abc", "b", "ba"]
+    keys = ["", "a", "aab", "ab", "abb", "abd", "ac", "b", "bb", "c"]
+    client.pipeline([("FT.CREATE", f"i{prefix}", "PREFIX", 1, prefix, "SCHEMA", "t", "TAG") for prefix in prefixes])
+    settle(client)
+    client.pipeline([("HSET", key, "t", "a") for key in keys])
+    for prefix in prefixes:
+        assert client.command("FT.SEARCH", f"i{prefix}", "*", "NOCONTENT")[1:] == [
+            key.encode() for key in keys if key.startswith(prefix)]
+
+
+def test_expired_keys_and_fields_vanish_before_they_are_removed(client):
+    ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    client.pipeline([CREATE, *[("HSET", f"d:{i}", "t", "a", "n", i) for i in range(4)], ("HSET", "d:3", "n", "bad")])
+    settle(client)
+    client.pipeline([("PEXPIRE", "d:0", 300), ("HPEXPIRE", "d:1", 300, "FIELDS", 1, "t"),
+                     ("HPEXPIRE", "d:2", 300, "FIELDS", 2, "t", "n"), ("HPEXPIRE", "d:3", 300, "FIELDS", 1, "n")])
+    settle(client)
+    stall(client)
+    # Nothing else reads or writes, so the query itself must move the replicated clock.
+    wait_until("they have expired", lambda: found(client, "@t:{a}") == ["d:3"])
+    assert client.command("FT.SEARCH", "i", "*") == [2, b"d:1", [b"n", b"1"], b"d:3", [b"t", b"a"]]
+
+
+def test_pages_and_scores_do_not_depend_on_the_indexer(client):
+    ok(client.command(*CREATE))
+    client.pipeline([("HSET", f"d:{i}", "n", i, "x", "word " * (i % 5 + 1)) for i in range(40)])
+    settle(client)
+    stall(client)
+    client.pipeline([("HSET", f"d:{i}", "n", 60 - i, "x", "word other") for i in range(0, 60, 4)] + [("DEL", "d:1")])
+    queries = [("FT.SEARCH", "i", "word", "WITHSCORES", *order, "LIMIT", offset, 5)
+               for order in ((), ("SORTBY", "n")) for offset in range(0, 50, 5)]
+    queued = client.pipeline(queries)
+    client.command("FAULT.CLEAR")
+    settle(client)
+    assert queued == client.pipeline(queries) and queued[0][0] == 44
+
+
+def test_large_documents_are_returned_whole(client):
+    large = b"v" * (3 << 20)
+    client.pipeline([CREATE, ("HSET", "d:1", "t", "a", "large", large), ("HSET", "d:2", "t", "a", "large", large),
+                     ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$.t", "AS", "t", "TAG"),
+                     ("JSON.SET", "j:1", "$", b'{"t":"a","large":"%s"}' % large)])
+    queries = [("FT.SEARCH", index, "@t:{a}", "RETURN", 1, field) for index, field in (("i", "large"), ("j", "$.large"))]
+    expected = [[2, b"d:1", [b"large", large], b"d:2", [b"large", large]], [1, b"j:1", [b"$.large", large]]]
+    assert client.pipeline(queries) == expected
+    assert client.pipeline([("MULTI",), *queries, ("EXEC",)])[-1] == expected
+
+
+def test_a_query_sees_whole_transactions_while_segments_come_and_go(node, client):
+    ok(client.command(*CREATE))
+    fill(client, 300)
+    ok(client.command("HSET", "d:0", "t", "token"))
+
+    def move_token():
+        with node.client() as writer:
+            for i in range(1500):
+                writer.pipeline([("MULTI",), ("HSET", f"d:{i % 300}", "t", "a"),
+                                 ("HSET", f"d:{(i + 1) % 300}", "t", "token"), ("EXEC",)])
+    mover = threading.Thread(target=move_token)
+    mover.start()
+    try:
+        while mover.is_alive():
+            total, *hits = client.command("FT.SEARCH", "i", "@t:{token}", "RETURN", 1, "t")
+            assert (total, hits[1:]) == (1, [[b"t", b"token"]])
+            assert count(client) == 300
+    finally:
+        join_all([mover])
+    assert stat(client, "merges") > 0
+    wait_until("the idle index is merged", lambda: as_dict(client.command("FT.INFO", "i"))["pending_graphs"] == 0)
+    assert stat(client, "segments") <= 2 and stat(client, "documents") == 300
+
+
+# --- commands ---
+
+
+def test_errors_are_those_that_programs_match(client):
+    assert client.command("FT.SEARCH", "i", "*") == "i: no such index"
+    assert client.command("FT.INFO", "i") == client.command("FT.DROPINDEX", "i") == "Unknown index name"
+    assert client.command("FT.DROPINDEX", "i", "DD") == "Unknown index name"
+    assert client.pipeline([CREATE, CREATE]) == ["OK", "Index already exists"]
+    assert "syntax" in error_of(client.command("FT.DROPINDEX", "i", "ALL"))
+    assert "'FT.AGGREGATE': search supports only" in error_of(client.command("FT.AGGREGATE", "i", "*"))
+    assert "db != 0" in error_of(client.pipeline([("SELECT", 1), ("FT.CREATE", "j", "SCHEMA", "t", "TAG")])[1])
+    assert client.command("FT._LIST") == [b"i"]
+
+
+def test_replies_have_the_shapes_of_redisearch(client):
+    client.pipeline([CREATE, ("HSET", "d:1", "t", "a"), ("HSET", "d:2", "n", "bad")])
+    settle(client)
+    reply = client.command("FT.INFO", "i")
+    assert reply[:10:2] == ["index_name", "index_options", "index_definition", "attributes", "num_docs"]
+    assert reply[44:48:2] == ["gc_stats", "cursor_stats"] and reply[9] == 1
+    errors = pairs(pairs(reply)["Index Errors"])
+    assert (errors["indexing failures"], errors["last indexing error key"]) == (1, b"d:2")
+    client.command("HELLO", 3)
+    assert client.command("FT.INFO", "i")["attributes"][0] == {
+        "identifier": b"t", "attribute": b"t", "type": b"TAG", "SEPARATOR": b",", "flags": []}
+    assert client.command("FT.SEARCH", "i", "@t:{a}", "WITHSCORES") == {
+        "attributes": [], "format": "STRING", "total_results": 1, "warning": [],
+        "results": [{"id": b"d:1", "score": 0.0, "extra_attributes": {b"t": b"a"}, "values": []}]}
+
+
+def test_transactions_and_reading_scripts_can_search(client):
+    query = ("FT.SEARCH", "i", "@t:{a}", "NOCONTENT")
+    replies = client.pipeline([("MULTI",), CREATE, ("HSET", "d:1", "t", "a"), query, ("DEL", "d:1"), query,
+                               ("HSET", "d:2", "t", "a"), ("FT.DROPINDEX", "i", "DD"), ("EXEC",)])[-1]
+    assert replies[:-1] == ["OK", 1, [1, b"d:1"], 1, [0], 1] and "DD is not allowed" in replies[-1]
+    assert client.command("EVAL", "return redis.call(unpack(ARGV))", 0, *query) == [1, b"d:2"]
+    writing = "redis.call('SET', 'k', 1) return redis.call(unpack(ARGV))"
+    assert "differs between nodes" in error_of(client.command("EVAL", writing, 0, *query))
+
+
+def test_a_user_needs_every_key_of_the_index(node, client):
+    client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
+    for rules, reads, deletes in [("~d:1", False, False), ("~d:", False, False), ("~d:1*", False, False),
+                                  ("~d:\\*", False, False), ("~d[:*", False, False), ("~* -@search", False, False),
+                                  ("~* db=1", False, False), ("(~d:* +get)", False, False),
+                                  ("%R~d:*", True, False), ("%R~?:*", True, False), ("~d*", True, True)]:
+        rules = [rules] if rules.startswith("(") else rules.split()
+        ok(client.command("ACL", "SETUSER", "u", "reset", "on", "nopass", "+@all", *rules))
+        with node.client() as user:
+            ok(user.command("AUTH", "u", "any"))
+            for call in (("FT.SEARCH", "i", "*"), ("FT.INFO", "i")):
+                replies = [user.command(*call), user.command("EVAL", "return redis.call(unpack(ARGV))", 0, *call),
+                           user.pipeline([("MULTI",), call, ("EXEC",)])[-1]]
+                assert [b"d:" in str(reply).encode() for reply in replies] == [reads] * 3, (rules, replies)
+            assert (user.command("FT.DROPINDEX", "i", "DD") == "OK") == deletes, rules
+        assert client.command("EXISTS", "d:1") == (not deletes)
+
+
+def test_dd_deletes_the_documents_also_on_a_redis_replica(node, client, reference):
+    replication.follow(reference, node)
+    client.pipeline([CREATE, ("SET", "d:string", 1), ("HSET", "other", "t", "a")])
+    fill(client, MANY)
+    assert client.pipeline([("FT.DROPINDEX", "i", "DD"), ("FT._LIST",), ("SET", "last", 1)]) == ["OK", [], "OK"]
+    wait_until("the replica has caught up", lambda: reference.command("EXISTS", "last"))
+    assert sorted(client.command("KEYS", "*")) == sorted(reference.command("KEYS", "*")) == [
+        b"d:string", b"last", b"other"]
+    assert not [name for name in info(reference, "errorstats") if name.startswith("errorstat_")]
+
+
+def test_without_an_index_there_is_no_thread_and_no_memory(node, client):
+    assert not search_threads(node)
+    for drop in (("FT.DROPINDEX", "i"), ("FLUSHDB",), ("FLUSHALL",)):
+        client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
+        settle(client)
+        assert len(search_threads(node)) == 2 and stat(client, "used_memory_indexes") > 0
+        assert client.pipeline([drop, ("FT._LIST",)]) == ["OK", []]
+        wait_until("the threads have ended", lambda: not search_threads(node))
+        assert stat(client, "used_memory_indexes") == 0
+
+
+# --- builds ---
+
+
+def test_queries_wait_for_a_build(node, client):
+    fill(client, MANY)
+    stall(client)
+    ok(client.command(*CREATE))
+    assert error_of(client.command("FT.SEARCH", "i", "*", "TIMEOUT", 50)).startswith("LOADING the index i is being")
+    assert client.pipeline([("MULTI",), ("FT.SEARCH", "i", "*"), ("EXEC",)])[-1][0].startswith("LOADING")
+    assert as_dict(client.command("FT.INFO", "i"))["indexing"] == 1
+    wait_condition(node, "index-building")
+    assert node.status()["ready"] == "yes"
+
+    with node.client() as waiter:
+        def begin_waiting():
+            waiter.send(encode("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 0))
+            assert client.command("PING") == "PONG" and unanswered(waiter)
+
+        begin_waiting()
+        ok(client.command("FT.DROPINDEX", "i"))
+        assert waiter.read() == "i: no such index"
+        ok(client.command(*CREATE))
+        begin_waiting()
+        client.pipeline([("DEL", "d:0"), ("FAULT.CLEAR",)])
+        assert waiter.read() == [MANY - 1]
+
+        stall(client)
+        ok(client.command("DEBUG", "RELOAD"))
+        wait_condition(node, "index-loading")
+        assert node.status()["ready"] == "no"
+        begin_waiting()
+        node.stop()  # The wait must not hold up the shutdown.
+
+    node.args["metrics.port"] = free_port()
+    node.start()
+    wait_until("the node is ready", lambda: probe(node, "/readyz")[0] == 200)
+    assert as_dict(node.command("FT.INFO", "i"))["indexing"] == 0 and count(node) == MANY - 1
+
+
+def test_a_build_keeps_up_with_writes(client):
+    fill(client, MANY)
+    client.pipeline([CREATE, *[("HSET", f"d:{i}", "t", "b") if i % 2 else ("DEL", f"d:{i}") for i in range(2000)]])
+    assert [count(client, query) for query in ("@t:{a}", "@t:{b}")] == [MANY - 2000, 1000]
+
+
+def test_a_stuck_indexer_delays_writes_once_and_never_gives_a_partial_answer(client):
+    ok(client.command(*CREATE))
+    settle(client)
+    stall(client)
+    fill(client, MANY)
+    assert 0 < stat(client, "write_wait_us") < 10_000_000 and stat(client, "queued_keys") == MANY
+    assert "lacks too many changes" in error_of(client.command("FT.SEARCH", "i", "*", "TIMEOUT", 50))
+    client.pipeline([("HSET", f"d:{i}".ljust(1 << 20, "k"), "t", "long") for i in range(66)])
+    assert stat(client, "queued_keys") == 0, "the queue is bounded"
+    client.command("FAULT.CLEAR")
+    assert count(client) == MANY + 66
+
+
+def test_indexes_count_for_maxmemory(node, client):
+    fill(client, MANY, size=100)
+    keys = int(info(client, "memory")["used_memory_dataset"])
+    client.pipeline([("CONFIG", "SET", "maxmemory", keys + 20_000), CREATE])
+    wait_condition(node, "index-failed")
+    assert error_of(client.command("FT.SEARCH", "i", "*")).startswith("OOM the build of the index i has paused")
+    assert error_of(client.command("SET", "k", 1)).startswith("OOM"), "the keys alone would fit"
+    ok(client.command("CONFIG", "SET", "maxmemory-policy", "allkeys-random"))
+    wait_until("eviction makes room", lambda: client.command("SET", "k", 1) == "OK" and
+               stat(client, "building_indexes") == 0 and client.command("DBSIZE") < MANY and
+               int(info(client, "memory")["used_memory_dataset"]) + stat(client, "used_memory_indexes") < keys * 1.1)
+    documents, (total,) = client.pipeline([("MULTI",), ("KEYS", "d:*"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0),
+                                           ("EXEC",)])[-1]
+    assert 0 < len(documents) == total
+
+
+def test_a_crash_of_the_indexer_disables_only_its_index(start_node):
+    node = start_node(OPTIONS | {"fault.poison": "yes"})
+    ok(node.command("HSET", "index-poison:segfault", "t", "a"))
+    ok(node.command("FT.CREATE", "other", "PREFIX", 1, "d:", "SCHEMA", "t", "TAG"))
+    node.ask("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+    node.expect_exit(-signal.SIGSEGV)
+    node.start()
+    wait_condition(node, "index-failed")
+    assert "crashed while indexing it" in error_of(node.command("FT.SEARCH", "i", "*"))
+    assert node.command("FT.SEARCH", "other", "*") == [0] and node.command("DEL", "index-poison:segfault") == 1
+    node.stop()
+    node.start()
+    assert node.command("FT.SEARCH", "i", "*") == [0]
