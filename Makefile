@@ -191,6 +191,7 @@ migration: test-deps programs ## migrate from Redis, Valkey and Kvrocks, and bac
 test-upgrade: test-deps programs ## build version 0.9, and upgrade its clusters node by node under load
 	@deps/older_server.sh
 	@$(PYTEST) --older-server=.cache/kiwi-0.9/build/src/kiwi-server tests/integration/cluster/json_upgrade_test.py \
+	  tests/integration/search/search_cluster_test.py \
 	  tests/integration/operations/rolling_restart_test.py
 
 test-s3: test-deps programs ## back up to SeaweedFS, kill it and the archiver under load, and restore (needs micromamba)

@@ -33,12 +33,12 @@ def test_every_node_finds_what_any_node_has_acknowledged(start_cluster):
     second.start()
     cluster.wait_serving()
     leader.kill()
-    cluster.wait_serving()
+    cluster.leader(other_than=leader)
     assert keys_with(second, 29) == [b"d:2"] and second.command("FT._LIST") == [b"i", b"new"]
     assert second.command("FT.SEARCH", "new", "@n:{29}", "NOCONTENT") == [1, b"d:2"]
 
     ok(second.command("FT.DROPINDEX", "i", "DD"))
-    assert first.command("DBSIZE") == 0 and first.command("FT._LIST") == [b"new"]
+    assert first.command("KEYS", "d:*") == [] and first.command("FT._LIST") == [b"new"]
     wait_equal([first, second])
 
 

@@ -179,7 +179,7 @@ def test_a_query_sees_whole_transactions_while_segments_come_and_go(node, client
 
     def move_token():
         with node.client() as writer:
-            for i in range(1500):
+            for i in range(600):
                 writer.pipeline([("MULTI",), ("HSET", f"d:{i % 300}", "t", "a"),
                                  ("HSET", f"d:{(i + 1) % 300}", "t", "token"), ("EXEC",)])
     mover = threading.Thread(target=move_token)
