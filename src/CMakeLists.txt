@@ -153,7 +153,7 @@ kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js
                  ${chartjs_INCLUDE_DIR}/chart.min.js)
-kiwi_library(search HOT index/ language/ COLD language/schema
+kiwi_library(search HOT . COLD language/schema
              LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
 kiwi_library(server HOT loop_driver LIBRARIES kiwi_backup kiwi_monitoring kiwi_search)
 kiwi_library(ctl HOT import/pipeline import/replayer import/replica_feed LIBRARIES kiwi_server deps::cli11)
