@@ -434,6 +434,17 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
         !error.empty() && !(HasCaughtUpOnce(*node_) && MayReadStale(session)))
       return reject(error);
   }
+  if (const uint64_t wanted = commands::FeatureLevelOf(command, args);
+      wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {
+    // The level is replicated state, so only a node that has caught up may refuse the command.
+    if (!gate_->open()) return reject(gate_->Error());
+    if (const std::optional<Step> step = AdmitRead(batch, request)) return step;
+    if (const uint64_t level = node_->feature_level(); wanted > level) {
+      return reject("ERR '" + command.full_name + "' needs feature level " +
+                    std::to_string(wanted) + ", and the cluster is at " + std::to_string(level) +
+                    " until all of its nodes run a version that supports it");
+    }
+  }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
   if (redirect_ != nullptr) {
     if (const std::optional<Step> step = Place(batch, request)) return step;
@@ -524,12 +535,6 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
   }
   if (lua::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) && !batch.next_has_blocked()) {
     return lua::ScriptWatch::BusyError();
-  }
-  if (const uint64_t wanted = commands::FeatureLevelOf(command, args);
-      wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {
-    return "ERR '" + command.full_name + "' needs feature level " + std::to_string(wanted) +
-           ", and the cluster is at " + std::to_string(node_->feature_level()) +
-           " until all of its nodes run a version that supports it";
   }
   if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
     return "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +

@@ -72,3 +72,13 @@ def test_json_waits_for_the_last_node_of_version_0_9(start_cluster, node, pytest
     last.stop()
     last.binary, last.args[HOLD] = old, 1
     assert "feature level 2" in last.refused_start(), "there is no way back once the level has risen"
+
+
+def test_only_a_node_that_has_caught_up_blames_the_feature_level(start_cluster):
+    """The level of a node that lags, such as a new member, may be lower than that of its cluster."""
+    follower = start_cluster(STEADY | {HOLD: 1, "fault.enabled": "yes", "raft.leader-wait-ms": 500}).followers()[0]
+    wait_until("the follower refuses JSON", lambda: "needs feature level 2" in follower.command("JSON.GET", "doc"))
+    ok(follower.command("FAULT.INJECT", "partition"))
+    wait_until("the follower refuses reads", lambda: str(follower.command("GET", "key")).startswith("LOADING"))
+    assert error_of(follower.command("JSON.GET", "doc")).startswith("LOADING")
+    ok(follower.command("FAULT.CLEAR"))
