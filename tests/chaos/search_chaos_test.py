@@ -119,7 +119,7 @@ class SearchRun:
             if not reply.startswith(REFUSALS):
                 self.wrong.append(reply)
             return reply
-        found = sorted((fields[b"holds"].decode(), key.decode(), int(fields[b"serial"]))
+        found = sorted((fields.get(b"holds", b"").decode(), key.decode(), int(fields.get(b"serial", -1)))
                        for key, fields in zip(reply[1::2], map(pairs, reply[2::2])))
         if reply[0] == len(found) == len(tokens) and all(
                 (holds, key) == (f"t{token}", holder(token, serial)) and serial >= least[token]
