@@ -1,4 +1,4 @@
-// What the import knows about JSON documents. Redis 8.8 and later store them as CBOR, which RESTORE
+// Converts and compares JSON documents. Redis 8.8 and later store them as CBOR, which RESTORE
 // refuses, so the import converts them to text.
 #pragma once
 

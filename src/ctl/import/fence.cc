@@ -22,8 +22,8 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr int64_t kSentinelReplyMs = 3000;
-constexpr auto kHelloPatience = std::chrono::seconds(10);
-constexpr auto kRolePatience = std::chrono::seconds(15);  // A Sentinel reads INFO every 10 seconds.
+constexpr auto kHelloTimeout = std::chrono::seconds(10);
+constexpr auto kRoleTimeout = std::chrono::seconds(15);  // A Sentinel reads INFO every 10 seconds.
 constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
 // The lowest safe down-after-milliseconds. It must exceed kHoldMs, because a killed import can
 // leave a Sentinel without replies for that long.
@@ -57,7 +57,7 @@ Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
         silent_ms < down_after_ms / 4) {
       return {};
     }
-    if (std::chrono::steady_clock::now() - begin > kRolePatience) {
+    if (std::chrono::steady_clock::now() - begin > kRoleTimeout) {
       return {StatusCode::kUnavailable,
               "it sees no healthy master, so down-after-milliseconds stays raised and no "
               "failover starts. Repeat --unpause or, if the master is gone, run SENTINEL SET " +
@@ -84,7 +84,7 @@ Status Sentinels::Find(const SourceAddress& master, size_t count) {
   if (subscribed.error) {
     return {StatusCode::kInvalidArgument, "cannot find the Sentinels: " + subscribed.text};
   }
-  const auto deadline = std::chrono::steady_clock::now() + kHelloPatience;
+  const auto deadline = std::chrono::steady_clock::now() + kHelloTimeout;
   while (CountProcesses() < count) {
     if (std::chrono::steady_clock::now() > deadline) {
       return {StatusCode::kUnavailable,
@@ -306,7 +306,7 @@ class SourceFence::Guard {
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
-  // These accessors return the server's state as of the last renewal of the pause.
+  // The server's state as of the last renewal of the pause.
   bool is_replica() const { return IsReplica(info()); }
   std::string info() const {
     const MutexLock lock(mu_);
@@ -454,7 +454,7 @@ Status SourceFence::SurveySentinels() {
   KIWI_RETURN_IF_ERROR(master.Ask({"CLIENT", "KILL", "ID", std::to_string(INT64_MAX)}).status());
   KIWI_RETURN_IF_ERROR(sentinels_.Find(master.address(), count));
   KIWI_RETURN_IF_ERROR(CheckSentinels());
-  // This changes nothing, but proves that SENTINEL SET is permitted.
+  // Proves that SENTINEL SET is permitted, without delaying a failover.
   return sentinels_.DelayFailover(false);
 }
 

@@ -408,7 +408,7 @@ bool ShardedPipeline::idle() const {
 Result<Replies> ShardedPipeline::AskAll(uint64_t db, const std::vector<Command>& commands) {
   if (!sharded()) return first().AskAll(db, commands);
   KIWI_RETURN_IF_ERROR(Flush());
-  // This loop ends because a pipeline that keeps getting MOVED fails after its timeout.
+  // The loop ends because a pipeline that keeps getting MOVED fails after its timeout.
   while (true) {
     Result<Replies> replies =
         AskBySlot(db, commands, [this](int slot) -> Queryable* { return &PipelineOf(slot); });

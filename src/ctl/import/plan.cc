@@ -86,7 +86,8 @@ void ImportPlan::PlanModules(const std::string& info) const {
     if (!line.starts_with(kPrefix)) continue;
     std::string name = NamedValue(line.substr(kPrefix.size()), ',', "name");
     // Valkey 9.1 has its scripts in "lua", and its documents in "json".
-    if (name != "lua" && name != "json" && name != "ReJSON") lacking.push_back(std::move(name));
+    if (name != "lua" && name != "json" && name != "ReJSON" && name != "search")
+      lacking.push_back(std::move(name));
   }
   report_->Plan("modules that Kiwi lacks", ListOrNone(lacking));
 }

@@ -16,6 +16,7 @@
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/file_reader.h"
+#include "search/import/index_copier.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -395,6 +396,7 @@ Status ReplicaFeed::ForwardAll() {
     } else {
       KIWI_RETURN_IF_ERROR(CheckSlot(SlotOf(command)));
       KIWI_RETURN_IF_ERROR(CountChange(command));
+      if (search::ChangesDefinition(command[0])) continue;
       KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {})));
     }
   }

@@ -29,6 +29,7 @@
 #include "ctl/import/user_copier.h"
 #include "ctl/output.h"
 #include "ctl/queries.h"
+#include "search/import/index_copier.h"
 
 namespace kiwi::ctl {
 
@@ -185,7 +186,12 @@ class ServerImport {
         report_(report),
         clock_(clock),
         source_(address),
-        plan_(options, &source_, &target->pipeline(), report, clock) {}
+        plan_(options, &source_, &target->pipeline(), report, clock),
+        indexes_([this](const Command& command) { return source_.Ask(0, command); },
+                 [target](const Command& command) { return target->pipeline().Ask(0, command); },
+                 [this](const std::string& what, const std::string& why) {
+                   if (!options_.dry_run || !options_.keep_going) report_->Miss(what, why);
+                 }) {}
   // Stops renewing a short pause, so that it expires.
   ~ServerImport();
 
@@ -238,8 +244,8 @@ class ServerImport {
   Status CheckNotStopped() const;
   // Checks that Kiwi has all data of the source, and that the source takes no more writes.
   Status Verify();
-  // Pause and ObserveQuiet each perform the final catch-up, and then set final_changes_.
   Status AwaitSource();
+  // Pause and ObserveQuiet each perform the final catch-up, and then set final_changes_.
   Status Pause();
   Status ObserveQuiet();
   // Fails if the source has taken a write since final_changes_ was set.
@@ -272,6 +278,7 @@ class ServerImport {
   Clock* const clock_;
   SourceCluster source_;
   ImportPlan plan_;
+  search::IndexCopier indexes_;
   ReplicaTracker replicas_;
   Feeds feeds_;  // One for each server whose copy has begun.
   size_t scan_feeds_ = 0;
@@ -400,6 +407,7 @@ Status ServerImport::Check() {
   target_->PlanMemory(needs);
   KIWI_RETURN_IF_ERROR(plan_.PlanTypes(info_, signals_->stop));
   KIWI_RETURN_IF_ERROR(plan_.PlanSettings(info_));
+  KIWI_RETURN_IF_ERROR(indexes_.Read());
   if (options_.cutover || options_.dry_run) {
     KIWI_RETURN_IF_ERROR(PlanCutover());
   } else if (follows()) {
@@ -556,6 +564,8 @@ Status ServerImport::CopyData(SourceServer* server) {
     if (target_->begun()) return Status();
     KIWI_RETURN_IF_ERROR(target_->Begin());
     KIWI_RETURN_IF_ERROR(plan_.CopySettings());
+    // Indexes are created before the keys arrive, so that they are built when the clients move.
+    KIWI_RETURN_IF_ERROR(indexes_.Copy());
     return users_ ? users_->Copy() : Status();
   });
 }
@@ -665,6 +675,8 @@ Status ServerImport::Verify() {
   if (comparison_) KIWI_RETURN_IF_ERROR(comparison_->RunLastRound());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   KIWI_RETURN_IF_ERROR(CheckNoWrites());
+  KIWI_RETURN_IF_ERROR(indexes_.Read());
+  KIWI_RETURN_IF_ERROR(indexes_.Copy());
   // Copy the ACL users once more, because CLIENT PAUSE does not block ACL changes.
   KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/true));
   if (!options_.cutover) KIWI_RETURN_IF_ERROR(CheckReplicas());
@@ -674,16 +686,15 @@ Status ServerImport::Verify() {
 // Gives a source that runs a long script some time, because a failed cutover costs the whole
 // import.
 Status ServerImport::AwaitSource() {
-  constexpr int kAttemptsMax = 10;  // Ask itself tries for a few seconds.
-  for (SourceServer& server : source_.servers()) {
-    for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
-      const Status answered = server.Ask(0, {"PING"}).status();
-      if (answered.code() != StatusCode::kUnavailable) break;
-      report_->Warn("the cutover waits, because " + std::string(answered.message()));
-      KIWI_RETURN_IF_ERROR(CheckNotStopped());
-    }
-  }
-  return {};
+  constexpr int kAttempts = 200;
+  const auto on_refusal = [this](const Status& refusal) {
+    report_->Warn("the cutover waits, because " + std::string(refusal.message()));
+    return CheckNotStopped();
+  };
+  // If the source still fails, the fence reports that.
+  for (SourceServer& server : source_.servers())
+    (void)server.AskWithRetries(0, {{"PING"}}, kAttempts, on_refusal);
+  return CheckNotStopped();
 }
 
 Status ServerImport::Pause() {

@@ -164,13 +164,19 @@ Result<std::string> SourceServer::RecognizeKiwi() {
 Result<Replies> SourceServer::AskAll(uint64_t db, const std::vector<Command>& commands) {
   // A Kiwi node waits for a leader before it refuses a command, which lengthens each attempt.
   constexpr int kAttempts = 20;
+  return AskWithRetries(db, commands, kAttempts, [](const Status&) { return Status(); });
+}
+
+Result<Replies> SourceServer::AskWithRetries(uint64_t db, const std::vector<Command>& commands,
+                                             int attempts,
+                                             FunctionRef<Status(const Status&)> on_refusal) {
   for (int attempt = 1;; ++attempt) {
     KIWI_ASSIGN_OR_RETURN(Replies replies, AskOnce(db, commands));
     const auto refused = std::ranges::find_if(replies, client::IsTransientError);
     if (refused == replies.end()) return replies;
-    if (attempt == kAttempts) {
-      return Status(StatusCode::kUnavailable, "the source does not serve: " + refused->text);
-    }
+    Status refusal(StatusCode::kUnavailable, "the source does not serve: " + refused->text);
+    if (attempt == attempts) return refusal;
+    KIWI_RETURN_IF_ERROR(on_refusal(refusal));
     std::this_thread::sleep_for(std::chrono::milliseconds(200));
   }
 }

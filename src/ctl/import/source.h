@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "cluster/shards/core/slots.h"
 #include "ctl/import/report.h"
 #include "ctl/member.h"
@@ -57,6 +58,10 @@ class SourceServer final : public Queryable {
   // Connects if necessary. Returns kNetwork if the server is unreachable. Returns kUnavailable if,
   // after retries, it is still loading, running a script or waiting for a leader.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
+  // Works like AskAll, with up to `attempts` attempts. Calls `on_refusal` before each retry, and
+  // gives up if it returns an error.
+  Result<Replies> AskWithRetries(uint64_t db, const std::vector<Command>& commands, int attempts,
+                                 FunctionRef<Status(const Status& refusal)> on_refusal);
   // Returns a connection for the caller's own use. Hands over the connection that AskAll uses if
   // there is one, so that a plain import needs only one connection.
   Result<std::unique_ptr<client::Client>> TakeConnection();

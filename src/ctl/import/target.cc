@@ -278,6 +278,7 @@ Status ImportTarget::Add(rdb::FileEntry entry) {
   bytes_ += entry.key.size() + entry.value.size();
   if (!entry.unsupported.empty()) return report_->Refuse(EntryName(entry), entry.unsupported);
   if (!entry.dropped.empty()) report_->Warn(entry.dropped);
+  if (entry.kind == rdb::FileEntry::Kind::kModuleData) return {};
   if (entry.kind == rdb::FileEntry::Kind::kLibrary) {
     return ChangeFunctions({"FUNCTION", "LOAD", std::move(entry.value)});
   }

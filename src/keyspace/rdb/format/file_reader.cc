@@ -20,6 +20,14 @@ class Skipper final : public ValueVisitor {
   explicit Skipper(FileEntry* entry) : entry_(entry) {}
 
   bool OnModule(const std::string& name, uint64_t version) override {
+    // RediSearch and valkey-search write this data even if they have no index.
+    if (entry_->kind == FileEntry::Kind::kModuleData &&
+        (name == "ft_index0" || name == "scdtype00" || name == "Vk-Search")) {
+      entry_->dropped =
+          "search indexes are not read from RDB data; only an import from a running server "
+          "recreates them, without aliases, synonyms and dictionaries";
+      return true;
+    }
     entry_->unsupported =
         name == "ReJSON-RL"
             ? "a JSON document in encoding " + std::to_string(version) + ", which Kiwi cannot read"
