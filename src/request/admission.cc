@@ -109,8 +109,8 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
   Placement placement = CheckShard(session, needs);
   if (!placement.error.empty()) return placement;
   // Pub/sub commands need no redirect to the leader, because any node delivers messages to all
-  // nodes.
-  if (!command.Is(commands::kPubsub)) {
+  // nodes. Neither do detached commands, which concern no slot and propose their own writes.
+  if (!command.Is(commands::kPubsub) && !command.spec->detached) {
     const bool write = exec ? session.multi.queue.has_data_write() : IsDataWrite(command);
     Placement on_node = CheckNode(session, needs.slot, write);
     if (!on_node.error.empty()) return on_node;

@@ -15,6 +15,7 @@
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/cluster_mode.h"
 #include "commands/core/detached.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -30,6 +31,7 @@
 #include "search/node/deletion.h"
 #include "search/node/replies.h"
 #include "search/node/service.h"
+#include "search/shards/sharded_search.h"
 
 namespace kiwi::commands {
 namespace {
@@ -56,6 +58,11 @@ bool RequireKeys(Context& ctx, std::string_view command, const search::Index& in
   }
   ctx.reply.Error("NOPERM No permissions to access all keys of the index");
   return false;
+}
+
+// Returns null in a cluster without shards.
+search::ShardedSearch* ShardsOf(const Context& ctx) {
+  return ctx.keyspace.slots().sharded() ? ctx.server->sharded_search : nullptr;
 }
 
 // --- definitions ---
@@ -88,7 +95,7 @@ void FtCreate(Context& ctx) {
       ctx, {std::string(kIndexCommand), std::string(name), search::EncodeDefinition(**schema)});
 }
 
-// Returns false, after replying, if not all documents were deleted.
+// Returns false, after replying or suspending the call, if not all documents were deleted.
 bool DeleteIndexedKeys(Context& ctx) {
   const auto fail = [&ctx](std::string_view error) {
     ctx.reply.Error(error);
@@ -100,6 +107,7 @@ bool DeleteIndexedKeys(Context& ctx) {
   if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
   if (index->schema()->fields.empty()) return fail(index->state().fault.message());
   for (uint64_t cursor = 0;;) {
+    if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, *index);
     const request::WriteResult step = request::ExecuteInternalWrite(
         ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));
     if (!step.ok()) return fail(step.status().message());
@@ -158,8 +166,12 @@ void FtSearch(Context& ctx) {
   const Result<search::Request> request =
       search::ParseRequest(index->schema(), ctx.args.subspan(2));
   if (!request.ok()) return ctx.reply.Error(request.status().message());
+  if (auto* const shards = ShardsOf(ctx)) return shards->Search(ctx, *index, *request);
   RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) {
     const Result<search::Answer> answer = service.Search(*index, *request, options);
+    // The cluster may have become a shard, and given slots away, while the query ran.
+    if (answer.ok() && !answer->slots.all())
+      return Status(StatusCode::kBusy, std::string(kSlotMovingError));
     if (answer.ok()) search::ReplyAnswer(*request, *answer, ctx.reply);
     return answer.status();
   });
@@ -170,6 +182,7 @@ void FtInfo(Context& ctx) {
   const IndexRef index = service.Find(ctx.args[1]);
   if (index == nullptr) return ctx.reply.Error(kUnknownIndex);
   if (!RequireKeys(ctx, "ft.info", *index, kKeyAccess)) return;
+  if (auto* const shards = ShardsOf(ctx)) return shards->Describe(ctx, *index);
   RunQuery(ctx, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
     const Result<search::IndexInfo> info = service.Describe(*index, options);
     if (info.ok()) search::ReplyInfo(index->name(), *index->schema(), *info, ctx.reply);

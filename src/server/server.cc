@@ -10,6 +10,7 @@
 #include "cluster/shards/sharding.h"
 #include "net/listener.h"
 #include "request/engine.h"
+#include "search/shards/sharded_search.h"
 
 namespace kiwi::server {
 namespace {
@@ -66,6 +67,8 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
     : parts_(options, std::move(engine), config, clock, hooks) {
   if (options.cluster_enabled && parts_.cluster) {
     sharding_ = std::make_unique<shards::Sharding>(parts_.local_node(), &parts_.view);
+    sharded_search_ =
+        std::make_unique<search::ShardedSearch>(sharding_->local(), &parts_.view, &parts_.channel);
     parts_.recovery_job.healer().WatchShards([this] { return sharding_->MissesShard(); });
   } else if (parts_.cluster) {
     no_sharding_ = std::make_unique<shards::RefusingBus>(
@@ -235,6 +238,7 @@ void Server::Stop() {
   parts_.path.slot_waits.Stop();
   parts_.path.blocked.Stop();
   parts_.search.Stop();
+  if (sharded_search_) sharded_search_->Stop();
   while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }

@@ -19,6 +19,10 @@ namespace kiwi::request {
 class Engine;
 }
 
+namespace kiwi::search {
+class ShardedSearch;
+}
+
 namespace kiwi::server {
 
 // The part of the shutdown timeout that is reserved for syncing the log and joining the threads.
@@ -63,6 +67,7 @@ class Server {
 
   // Null on a node that cannot be part of a shard.
   std::unique_ptr<shards::Sharding> sharding_;
+  std::unique_ptr<search::ShardedSearch> sharded_search_;
   std::unique_ptr<shards::RefusingBus> no_sharding_;
 
   std::atomic<int64_t> shutdown_timeout_ms_{0};

@@ -66,11 +66,11 @@ class Sharding {
   DirectoryService& directory() { return directory_; }
   Migrator& migrator() { return migrator_; }
   Balancer& balancer() { return balancer_; }
+  LocalShard local();
 
  private:
   // Starts the services that are not running yet.
   Status StartServices();
-  LocalShard local();
   // Implements request::Redirect::OwnerLookup.
   std::string OwnerAddress(uint16_t slot, bool tls) const;
 

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/fields.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
 #include "storage/fs/filesystem.h"
@@ -73,7 +74,8 @@ Catalog::Entry Catalog::Open(std::string_view name, keyspace::Records::Text defi
   } else if (crashed_ == name) {
     why = "the node's last run crashed while indexing it";
   }
-  entry.index = std::make_shared<Index>(std::string(name), *schema, &keyspace_, &backlog_);
+  entry.index = std::make_shared<Index>(std::string(name), *schema, Checksum64(*entry.definition),
+                                        &keyspace_, &backlog_);
   if (why.empty()) {
     for (const std::string& prefix : (*schema)->prefixes)
       by_prefix_.emplace(prefix, entry.index.get());

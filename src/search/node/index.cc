@@ -51,10 +51,11 @@ void Part::Kill(const std::vector<DocId>& docs) {
 
 // --- Index ---
 
-Index::Index(std::string name, std::shared_ptr<const Schema> schema,
+Index::Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t checksum,
              const keyspace::Keyspace* keyspace, Backlog* backlog)
     : name_(std::move(name)),
       schema_(std::move(schema)),
+      checksum_(checksum),
       keyspace_(*keyspace),
       backlog_(*backlog),
       view_(std::make_shared<const View>()) {}

@@ -120,11 +120,12 @@ class Index {
   };
 
   // `keyspace` and `backlog` must outlive every call.
-  Index(std::string name, std::shared_ptr<const Schema> schema, const keyspace::Keyspace* keyspace,
-        Backlog* backlog);
+  Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t checksum,
+        const keyspace::Keyspace* keyspace, Backlog* backlog);
 
   const std::string& name() const { return name_; }
   const std::shared_ptr<const Schema>& schema() const { return schema_; }
+  uint64_t checksum() const { return checksum_; }  // Covers the text of the definition's record.
 
   // --- for the applier, which holds the key's stripe, or all stripes, exclusively ---
   // Queues a changed key, unless the scan has yet to reach it. If the queues have grown too large,
@@ -189,6 +190,7 @@ class Index {
 
   const std::string name_;
   const std::shared_ptr<const Schema> schema_;
+  const uint64_t checksum_;
   const keyspace::Keyspace& keyspace_;
   Backlog& backlog_;
 

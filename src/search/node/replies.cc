@@ -107,6 +107,9 @@ void ReplyAttribute(const Field& field, ReplyWriter& reply) {
     map.Add("distance_metric").Bulk(NameOf(vector.metric));
     if (vector.hnsw) map.Count("M", vector.m);
     if (vector.hnsw) map.Count("ef_construction", vector.ef_construction);
+    // RediSearch 2.10 omits these two, but an import from this cluster needs them.
+    if (vector.ef_runtime != VectorOptions().ef_runtime) map.Count("ef_runtime", vector.ef_runtime);
+    if (vector.epsilon != VectorOptions().epsilon) map.Add("epsilon").Double(vector.epsilon);
   }
   const std::pair<bool, std::string_view> options[] = {{field.case_sensitive, "CASESENSITIVE"},
                                                        {field.sortable, "SORTABLE"},

@@ -71,7 +71,11 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
     }
     return FailedChange(fmt::format("ERR nothing was changed: {}", applied.status().message()));
   }
-  if (applied->reply.starts_with('-')) return {.reply = applied->reply, .incomplete = {}};
+  if (applied->reply.starts_with('-')) {
+    // A client that is told that an index or a library exists may use it at once.
+    AwaitOwnNode(applied->version);
+    return {.reply = applied->reply, .incomplete = {}};
+  }
   if (applied->reply.empty()) {
     if (AwaitOwnNode(applied->version)) return {};
     return FailedChange("ERR nothing was changed, because this node's users are out of date");

@@ -1,0 +1,70 @@
+// The messages of shards::Method::kSearch (docs/formats.md, "Search across shards"). Decoding
+// trusts nothing, because the bytes come from other nodes.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <vector>
+
+#include "base/scheduler/priority.h"
+#include "base/status.h"
+#include "cluster/shards/core/slots.h"
+#include "cluster/shards/node/store.h"
+#include "search/language/request.h"
+#include "search/node/index.h"
+#include "search/node/local_query.h"
+
+namespace kiwi::search {
+
+// The limit for one shard's hits and their fields.
+inline constexpr size_t kShardAnswerBytesMax = size_t{256} << 20;
+
+struct ShardRequest {
+  // The numbers are part of the wire format.
+  enum class Kind : uint8_t { kSearch = 0, kInfo = 1, kDelete = 2 };
+  static constexpr int64_t kTimeoutMsMax = int64_t{24} * 3600 * 1000;
+
+  bool Valid() const {
+    return kind <= Kind::kDelete && timeout_ms >= 0 && timeout_ms <= kTimeoutMsMax &&
+           priority >= scheduler::Priority::kHigh && priority <= scheduler::Priority::kLow;
+  }
+  static auto Fields(auto& r) {
+    return std::tie(r.kind, r.index, r.definition, r.timeout_ms, r.priority, r.args, r.actor,
+                    r.cursor);
+  }
+
+  Kind kind = Kind::kSearch;
+  std::string index = {};
+  uint64_t definition = 0;  // Index::checksum() on the client's node.
+  int64_t timeout_ms = 0;
+  scheduler::Priority priority = scheduler::Priority::kNormal;
+  std::vector<std::string> args = {};  // For kSearch: the query and its options.
+  shards::Actor actor = {};            // For kDelete.
+  uint64_t cursor = 0;                 // For kDelete: 0, or the cursor of the previous reply.
+};
+
+// A shard sends a status instead of this reply if a later attempt may succeed. kNotFound then means
+// that its definition of the index differs.
+struct ShardReply {
+  static auto Fields(auto& r) { return std::tie(r.slots, r.error, r.cursor, r.body); }
+
+  shards::SlotSet slots = {};  // The slots whose keys the reply covers.
+  std::string error = {};      // If set, the error for the client.
+  uint64_t cursor = 0;         // Not 0 if a deletion has further steps.
+  std::string_view body = {};  // The result of EncodeAnswer, or an encoded IndexInfo.
+};
+
+// Encodes an answer that was made with QueryOptions::for_merging. Fails with the error for the
+// client if it exceeds kShardAnswerBytesMax.
+Result<std::string> EncodeAnswer(const Request& request, const Answer& answer);
+
+// These merge replies whose slots do not overlap, and fail with the error for the client if one is
+// malformed. MergeAnswers returns the page.
+Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies);
+Result<IndexInfo> MergeInfos(std::span<const ShardReply> replies);
+
+}  // namespace kiwi::search

@@ -1,0 +1,207 @@
+#include "search/shards/responder.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/function_ref.h"
+#include "base/hash.h"
+#include "commands/core/expiry_args.h"
+#include "keyspace/due_keys.h"
+#include "keyspace/slot_states.h"
+#include "raft/node/node.h"
+#include "request/internal_write.h"
+#include "request/request_path.h"
+#include "request/thread_state.h"
+#include "search/node/deletion.h"
+#include "search/node/service.h"
+#include "search/shards/messages.h"
+
+namespace kiwi::search {
+namespace {
+
+constexpr size_t kShardJobsMax = 16'384;
+
+shards::SlotSet SlotsWhere(FunctionRef<bool(uint16_t slot)> included) {
+  shards::SlotSet slots;
+  for (uint16_t first = 0; first < kSlotCount; ++first) {
+    if (!included(first)) continue;
+    uint16_t last = first;
+    while (last + 1 < kSlotCount && included(last + 1)) ++last;
+    slots.Append({first, last});
+    first = last;
+  }
+  return slots;
+}
+
+}  // namespace
+
+// One request. Each method ends by handing the job on, or by calling Finish, which destroys it.
+class ShardResponder::Job final : public scheduler::Task, private raft::ReadWaiter {
+ public:
+  Job(ShardResponder* owner, Jobs::iterator self, ShardRequest request, shards::Bus::Reply reply)
+      : owner_(*owner),
+        node_(*owner->local_.node),
+        service_(*owner->server_.search),
+        self_(self),
+        request_(std::move(request)),
+        reply_(std::move(reply)),
+        deadline_ns_(owner->local_.clock->MonotonicNs() + request_.timeout_ms * 1'000'000) {}
+
+  void Schedule() {
+    if (!owner_.channel_.TryPush(this, request_.priority, scheduler::Affinity::kWorkerOnly))
+      Finish(Status(StatusCode::kBusy, "its leader is overloaded"));
+  }
+
+ private:
+  void Run() override;
+  void ReadReady(raft::ReadProof /*proof*/) override {
+    fresh_ = true;
+    Schedule();
+  }
+  void ReadRefused() override { Finish(Status(StatusCode::kBusy, "it has no quorum")); }
+
+  // Stores the reply's slots in slots_, and returns its body. Errors are those of Service::Search.
+  Result<std::string> Read(Index& index, QueryOptions options);
+  void Delete(const Index& index);
+  // Stores the served slots in slots_, for an operation that does not report its own.
+  void NoteSlots();
+  // Replies, unless the slots have changed since NoteSlots.
+  void Succeed(std::string_view body, uint64_t cursor);
+  void Fail(const Status& error) {
+    Finish(Encode(ShardReply{.error = std::string(error.message())}));
+  }
+  void Finish(Result<std::string> reply) {
+    reply_(std::move(reply));
+    owner_.Remove(self_);
+  }
+
+  ShardResponder& owner_;
+  raft::Node& node_;
+  Service& service_;
+  const Jobs::iterator self_;
+  const ShardRequest request_;
+  const shards::Bus::Reply reply_;
+  const int64_t deadline_ns_;
+  bool fresh_ = false;
+  bool clock_advanced_ = false;
+  shards::SlotSet slots_;
+  uint64_t slots_version_ = 0;  // 0 unless NoteSlots has run.
+};
+
+void ShardResponder::Job::Run() {
+  const request::RunningAt level(request_.priority);
+  const request::RequestPath& path = *owner_.server_.path;
+  if (!path.gate.open()) return Finish(Status(StatusCode::kBusy, path.gate.Error()));
+  if (path.dispatcher.draining())
+    return Finish(Status(StatusCode::kBusy, "its leader is shutting down"));
+  if (!fresh_ && !node_.ReadAllowed()) return node_.AwaitRead(this);
+  fresh_ = true;
+  // A shard without slots must not fail a query, whatever the state of its index.
+  if (owner_.local_.store->state()->owned.empty()) return Finish(Encode(ShardReply()));
+  const std::shared_ptr<Index> index = service_.Find(request_.index);
+  if (index == nullptr || index->checksum() != request_.definition)
+    return Finish(Status(StatusCode::kNotFound, "it does not have the index's definition yet"));
+  if (request_.kind == ShardRequest::Kind::kDelete) return Delete(*index);
+
+  keyspace::DueKeys due = path.reads.NewDueKeys();
+  uint64_t version = 0;
+  const Result<std::string> body =
+      Read(*index, {.deadline_ns = deadline_ns_, .due = &due, .busy_version = &version});
+  if (body.status().code() == StatusCode::kBusy &&
+      owner_.local_.clock->MonotonicNs() < deadline_ns_)
+    return service_.Await(*index, version, [this] { Schedule(); });
+  if (!body.ok()) return Fail(body.status());
+  if (!due.any() || clock_advanced_ || node_.storage_failed()) return Succeed(*body, 0);
+
+  // As in any read, a key that has expired since the last entry may be neither returned nor left
+  // out (keyspace/due_keys.h). An entry advances the replicated clock, which hides the key.
+  clock_advanced_ = true;
+  owner_.local_.store->Propose({std::string(commands::kExpireCommand)}, [this](const Status& done) {
+    done.ok() ? Schedule() : Finish(done);
+  });
+}
+
+Result<std::string> ShardResponder::Job::Read(Index& index, QueryOptions options) {
+  if (request_.kind == ShardRequest::Kind::kInfo) {
+    NoteSlots();
+    KIWI_ASSIGN_OR_RETURN(const IndexInfo info, service_.Describe(index, options));
+    return Encode(info);
+  }
+  const std::vector<std::string_view> args(request_.args.begin(), request_.args.end());
+  if (args.empty()) return Status(StatusCode::kInvalidArgument, "ERR the query is missing");
+  KIWI_ASSIGN_OR_RETURN(const Request query, ParseRequest(index.schema(), args));
+  options.for_merging = true;
+  KIWI_ASSIGN_OR_RETURN(const Answer answer, service_.Search(index, query, options));
+  slots_ = SlotsWhere([&answer](uint16_t slot) { return answer.slots[slot]; });
+  return EncodeAnswer(query, answer);
+}
+
+void ShardResponder::Job::Delete(const Index& index) {
+  // A definition that this node cannot read has no fields, and its prefixes are not the real ones.
+  if (index.schema()->fields.empty()) return Fail(index.state().fault);
+  NoteSlots();
+  raft::Node& node = node_;  // The job may be gone once the write is proposed.
+  request::InternalWrite::ProposeForUser(
+      node, MakeDeleteDocumentsCommand(*index.schema(), request_.cursor), request_.actor.user,
+      request_.actor.digest, [this](const request::WriteResult& step) {
+        if (step.ok()) return Succeed({}, step->count);
+        const StatusCode code = step.status().code();
+        if (code == StatusCode::kInvalidArgument) return Fail(step.status());
+        // If the user has changed, the client's node must check the permissions again.
+        Finish(Status(
+            code == StatusCode::kFailedPrecondition ? StatusCode::kNotFound : StatusCode::kBusy,
+            std::string(step.status().message())));
+      });
+  node.WakeLog();
+}
+
+void ShardResponder::Job::NoteSlots() {
+  const keyspace::SlotStates& states = owner_.local_.keyspace->slots();
+  owner_.server_.keyspace->Read(0, keyspace::StripeSet::Of(0), [&](keyspace::Db& /*db*/) {
+    slots_version_ = states.version();
+    slots_ = SlotsWhere([&states](uint16_t slot) { return states.serves(slot); });
+  });
+}
+
+void ShardResponder::Job::Succeed(std::string_view body, uint64_t cursor) {
+  if (slots_version_ != 0 && slots_version_ != owner_.local_.keyspace->slots().version())
+    return Finish(Status(StatusCode::kBusy, "its slots are migrating"));
+  Finish(Encode(ShardReply{.slots = slots_, .cursor = cursor, .body = body}));
+}
+
+ShardResponder::ShardResponder(const shards::LocalShard& local, const commands::ServerView* server,
+                               scheduler::PriorityChannel* channel)
+    : local_(local), server_(*server), channel_(*channel) {
+  local_.bus->HandleOnLeader(shards::Method::kSearch,
+                             [this](const std::string& bytes, shards::Bus::Reply reply) {
+                               OnRequest(bytes, std::move(reply));
+                             });
+}
+
+ShardResponder::~ShardResponder() = default;
+
+void ShardResponder::OnRequest(const std::string& bytes, shards::Bus::Reply reply) {
+  Result<ShardRequest> request = shards::DecodeMessage<ShardRequest>(bytes);
+  if (!request.ok()) return reply(request.status());
+  Job* job = nullptr;
+  {
+    MutexLock lock(mu_);
+    if (jobs_.size() < kShardJobsMax) {
+      const auto self = jobs_.emplace(jobs_.end());
+      *self = std::make_unique<Job>(this, self, *std::move(request), reply);
+      job = self->get();
+    }
+  }
+  job != nullptr ? job->Schedule() : reply(Status(StatusCode::kBusy, "its leader is overloaded"));
+}
+
+void ShardResponder::Remove(Jobs::iterator job) {
+  MutexLock lock(mu_);
+  jobs_.erase(job);
+}
+
+}  // namespace kiwi::search

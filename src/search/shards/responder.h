@@ -1,0 +1,40 @@
+// On a shard's leader, answers the requests of ShardedSearch for the shard's own slots. A request
+// runs on a worker as a linearizable read, and waits for the log or the index without a thread.
+#pragma once
+
+#include <list>
+#include <memory>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/scheduler/priority_channel.h"
+#include "cluster/shards/node/bus.h"
+#include "cluster/shards/node/local_shard.h"
+#include "commands/core/server_view.h"
+
+namespace kiwi::search {
+
+// The class is thread-safe.
+class ShardResponder {
+ public:
+  // Create the responder before the server starts, and destroy it after the workers and the Raft
+  // node have stopped. The pointers must outlive it.
+  ShardResponder(const shards::LocalShard& local, const commands::ServerView* server,
+                 scheduler::PriorityChannel* channel);
+  ~ShardResponder();
+
+ private:
+  class Job;
+  using Jobs = std::list<std::unique_ptr<Job>>;
+
+  void OnRequest(const std::string& bytes, shards::Bus::Reply reply) KIWI_EXCLUDES(mu_);
+  void Remove(Jobs::iterator job) KIWI_EXCLUDES(mu_);
+
+  const shards::LocalShard local_;
+  const commands::ServerView& server_;
+  scheduler::PriorityChannel& channel_;
+  Mutex mu_;
+  Jobs jobs_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::search

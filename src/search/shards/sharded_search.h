@@ -1,0 +1,60 @@
+// Runs FT.SEARCH, FT.INFO and the deletion of FT.DROPINDEX DD on all shards (README.md).
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <set>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/scheduler/priority_channel.h"
+#include "cluster/shards/node/local_shard.h"
+#include "commands/core/command.h"
+#include "commands/core/server_view.h"
+#include "search/language/request.h"
+#include "search/node/background.h"
+#include "search/node/index.h"
+#include "search/shards/messages.h"
+#include "search/shards/responder.h"
+
+namespace kiwi::search {
+
+// The class is thread-safe.
+class ShardedSearch {
+ public:
+  // Registers this object in `server`. See ShardResponder for its lifetime.
+  ShardedSearch(const shards::LocalShard& local, commands::ServerView* server,
+                scheduler::PriorityChannel* channel);
+
+  // Fails all current and later calls.
+  void Stop() KIWI_EXCLUDES(mu_);
+
+  // These finish the handler of a command, which must have checked the user's permissions. They
+  // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
+  void Search(commands::Context& ctx, const Index& index, const Request& request);
+  void Describe(commands::Context& ctx, const Index& index);
+  // Works like Search, but returns true without a reply once all documents are deleted.
+  bool DeleteDocuments(commands::Context& ctx, const Index& index);
+
+ private:
+  struct Call;
+  using CallRef = std::shared_ptr<Call>;
+
+  // Returns the replies that cover all slots. They point into the call's state. Returns nullopt
+  // after it has suspended the call, or has replied with an error.
+  std::optional<std::vector<ShardReply>> Collect(commands::Context& ctx, const Index& index,
+                                                 ShardRequest request) KIWI_EXCLUDES(mu_);
+  // Sends the requests that are due, and resumes the call if its handler has something to do.
+  void Advance(const CallRef& call) KIWI_EXCLUDES(mu_);
+  OnDemandThread::Pause AdvanceAll() KIWI_EXCLUDES(mu_);
+
+  const shards::LocalShard local_;
+  ShardResponder responder_;
+  Mutex mu_;  // Also guards each Call.
+  std::set<CallRef> suspended_ KIWI_GUARDED_BY(mu_);
+  bool used_ KIWI_GUARDED_BY(mu_) = false;  // A call was suspended since the timer's last round.
+  bool stopped_ KIWI_GUARDED_BY(mu_) = false;
+  OnDemandThread timer_;  // Declared last, because it uses the other fields.
+};
+
+}  // namespace kiwi::search

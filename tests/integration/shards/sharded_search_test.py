@@ -1,0 +1,232 @@
+"""Search indexes are shared by all shards, and a query covers every slot exactly once."""
+import contextlib
+import struct
+import threading
+
+import pytest
+
+from testing import paths
+from testing.cluster import STEADY
+from testing.resp import RespError, as_dict, error_of, ok, unanswered
+from testing.shards import SLOTS, Shards, await_migration, key_slot, migrate_command
+from testing.upgrades import feature_level, restart_with
+from testing.wait import join_all, wait_until
+
+CREATE = ("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC", "tag", "TAG",
+          "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
+ALL = ("FT.SEARCH", "docs", "*", "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 10_000, "TIMEOUT", 50_000)
+HOLD = "raft.feature-level-max"
+
+
+def vector(x):
+    return struct.pack("<f", x)
+
+
+def document(n):
+    return "HSET", f"doc:{n}", "n", n, "tag", "odd" if n % 2 else "even", "v", vector(n)
+
+
+def fill(shards, commands):
+    """Sends each command to the shard of its key."""
+    for first, last, index in shards.owners():
+        with shards.leader(index).client() as client:
+            replies = client.pipeline([command for command in commands if first <= key_slot(command[1]) <= last])
+        assert not any(isinstance(reply, RespError) for reply in replies), replies
+
+
+def start_filled(start_shards, count, **options):
+    shards = start_shards(**options)
+    ok(shards.leader(0).command(*CREATE))
+    fill(shards, [document(n) for n in range(count)])
+    return shards
+
+
+def all_of(count):
+    return [count, *(b"doc:%d" % n for n in range(count))]
+
+
+def count_documents(server):
+    return as_dict(server.command("FT.INFO", "docs"))["num_docs"]
+
+
+@contextlib.contextmanager
+def querying(servers, expected):
+    """Queries the servers in turn during the block, and checks every reply."""
+    done = threading.Event()
+
+    def query():
+        while not done.is_set():
+            for server in servers:
+                assert server.command(*ALL) == expected
+                assert count_documents(server) == expected[0]
+
+    thread = threading.Thread(target=query)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        join_all([thread])
+
+
+def test_every_node_answers_like_a_single_server(start_shards, node):
+    shards = start_shards(2)
+    shards.add_shard(shards.new_cluster(nodes=3, args=STEADY))
+    shards.migrate(0, 2, 0, 3000)
+    for number, server in enumerate(shards.servers):
+        ok(server.command("FT.CREATE", f"index{number}", "SCHEMA", "unused", "TAG"))
+        assert all(other.command("FT.SEARCH", f"index{number}", "*") == [0] for other in shards.servers)
+        assert error_of(server.command("FT.CREATE", "index0", "SCHEMA", "n", "TAG")) == "Index already exists"
+    for number, server in enumerate(reversed(shards.servers)):
+        ok(server.command("FT.DROPINDEX", f"index{number}"))
+    assert all(server.command("FT._LIST") == [] for server in shards.servers)
+
+    documents = [document(n) for n in range(60)]
+    fill(shards, documents)
+    node.client().pipeline(documents)
+    ok(node.command(*CREATE))
+    ok(shards.leader(1).command(*CREATE))
+    nearest = ("PARAMS", 2, "v", vector(30.25), "DIALECT", 2)
+    for query in (["@tag:{odd}", "SORTBY", "n", "DESC", "LIMIT", 7, 5, "WITHSORTKEYS"],
+                  ["@n:[10 40]", "LIMIT", 0, 0],
+                  ["@n:[10 20]", "RETURN", 1, "tag", "LIMIT", 2, 100],
+                  ["@n:[100 200]"],
+                  ["@tag:{even}=>[KNN 7 @v $v AS d]", "RETURN", 1, "d", *nearest],
+                  ["*=>[KNN 9 @v $v]", "SORTBY", "n", "DESC", "LIMIT", 2, 3, "NOCONTENT", *nearest],
+                  ["@n:[1"]):
+        expected = node.command("FT.SEARCH", "docs", *query)
+        assert all(server.command("FT.SEARCH", "docs", *query) == expected for server in shards.servers), query
+    assert [count_documents(server) for server in shards.servers] == [60] * 5
+
+    client = shards.leader(1).client()
+    for command in (("FT.SEARCH", "docs", "*"), ("FT.INFO", "docs"), ("FT.DROPINDEX", "docs"), CREATE):
+        refusal, = client.pipeline([["MULTI"], command, ["EXEC"]])[-1]
+        assert "with shards" in error_of(refusal)
+    assert "with shards" in error_of(client.command("EVAL_RO", "return redis.call('FT.SEARCH', 'docs', '*')", 0))
+
+    # No entry follows the expiry, so only the query can advance the shard's clock.
+    for server in shards.servers:
+        ok(server.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    assert shards.command("PEXPIRE", "doc:59", 50) == 1
+    wait_until("the document expires", lambda: client.command(*ALL) == all_of(59))
+
+    shards.command("DEL", "doc:59")
+    ok(shards.leader(0).command("FLUSHALL"))
+    assert client.command(*ALL)[0] == shards.count_keys() > 0
+
+
+def test_permissions_hold_on_all_shards(start_shards):
+    shards = start_filled(start_shards, 20)
+    server = shards.leader(1)
+    client = server.client()
+    ok(server.command("ACL", "SETUSER", "app", "on", "nopass", "+@all", "~doc:1*"))
+    ok(client.command("AUTH", "app", ""))
+    assert error_of(client.command(*ALL)).startswith("NOPERM")
+    ok(server.command("ACL", "SETUSER", "app", "%R~doc:*"))
+    assert client.command(*ALL) == all_of(20)
+    assert error_of(client.command("FT.DROPINDEX", "docs", "DD")).startswith("NOPERM")
+
+    # The query waits for a frozen slot, and meanwhile loses its permission.
+    ok(shards.leader(0).command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    ok(shards.admin(*migrate_command(server, 0, 100)))
+    await_migration(shards.leader(0), "frozen")
+    client.send(b" ".join(str(word).encode() for word in ALL) + b"\r\n")
+    assert unanswered(client)
+    ok(server.command("ACL", "SETUSER", "app", "resetkeys"))
+    ok(shards.leader(0).command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    assert error_of(client.read()).startswith("NOPERM")
+
+
+def test_queries_are_complete_while_a_cluster_grows_into_shards():
+    shards = Shards()
+    shards.clusters.append(shards.new_cluster().start())
+    first = shards.leader(0)
+    ok(first.command(*CREATE))
+    first.client().pipeline([document(n) for n in range(300)])
+    with querying([first], all_of(300)):
+        ok(shards.admin("SHARD", "BALANCER", "OFF"))
+        second = shards.add_shard().leader()
+    assert second.command(*ALL) == all_of(300)
+    with querying(shards.servers, all_of(300)):
+        for _ in range(3):
+            shards.migrate(0, 1, 0, SLOTS // 2)
+            shards.migrate(1, 0, 0, SLOTS // 2)
+
+    # Neither shard serves a frozen slot.
+    ok(first.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    ok(shards.admin(*migrate_command(second, 0, SLOTS // 2)))
+    await_migration(first, "frozen")
+    assert error_of(second.command(*ALL[:-1], 200)).startswith("TRYAGAIN the result would be incomplete")
+    ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    assert second.command(*ALL) == all_of(300)
+
+
+def test_a_shard_that_is_down_fails_the_query_only_if_it_has_slots(start_shards):
+    shards = start_filled(start_shards, 20)
+    first, second = shards.servers
+    empty = shards.add_shard().leader()
+    empty.pause()
+    assert first.command(*ALL) == all_of(20)
+    empty.resume()
+
+    second.kill()
+    error = error_of(first.command(*ALL[:-1], 100))
+    assert error.startswith("TRYAGAIN the result would be incomplete, because shard 2 has not answered in time")
+    waiting, stopped = first.client(), empty.client()
+    for client in (waiting, stopped):
+        client.send(b" ".join(str(word).encode() for word in ALL) + b"\r\n")
+        assert unanswered(client)
+    empty.stop()
+    assert error_of(stopped.read()) == "TRYAGAIN this node is shutting down"
+    second.start()
+    assert waiting.read() == all_of(20)
+
+
+def test_dropping_an_index_deletes_its_documents_while_slots_move(start_shards):
+    shards = start_filled(start_shards, 6000)
+    fill(shards, [("HSET", f"other:{n}", "n", n) for n in range(50)] + [("SET", "doc:text", 1)])
+    first, second = shards.servers
+    ok(first.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
+    ok(shards.admin(*migrate_command(second, 0, 4000)))
+    await_migration(first, "copying")
+    client = second.client()
+    client.send(b"FT.DROPINDEX docs DD\r\n")
+    ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    ok(client.read())
+    await_migration(first, "success")
+    assert shards.count_keys() == 51
+    assert error_of(first.command(*ALL)) == "docs: no such index"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_queries_outlast_the_loss_of_a_leader(start_shards, fault):
+    shards = start_filled(start_shards, 100, nodes=3)
+    for index in (1, 0):
+        leader = shards.leader(index)
+        others = [server for server in shards.servers if server is not leader]
+        getattr(leader, fault)()
+        assert all(server.command(*ALL) == all_of(100) for server in others)
+        leader.start() if fault == "kill" else leader.resume()
+        shards.await_agreement()
+
+
+def test_a_shard_gets_the_indexes_after_its_upgrade(start_shards, pytestconfig):
+    """`make test-upgrade` passes version 0.9 as --older-server. Otherwise this build is held at feature level 1."""
+    shards = start_shards(2, args={HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())
+    first, second = shards.servers
+    fill(shards, [document(n) for n in range(20)])
+
+    def upgrade(server):
+        del server.args[HOLD]
+        restart_with(server, paths.kiwi_server())
+        wait_until("the level rises", lambda: feature_level(server) == 2)
+        shards.await_agreement()
+
+    upgrade(first)
+    ok(first.command(*CREATE))
+    ok(first.command("ACL", "SETUSER", "later"))
+    assert b"later" in second.command("ACL", "USERS")
+    assert "shard 2" in error_of(first.command(*ALL[:-1], 100))
+    upgrade(second)
+    assert first.command(*ALL) == second.command(*ALL) == all_of(20)
