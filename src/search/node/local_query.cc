@@ -35,6 +35,7 @@ using keyspace::Object;
 // A query indexes at most this much itself. Otherwise it waits for the indexer.
 constexpr size_t kChangedKeysMax = 4096;
 constexpr size_t kChangedBytesMax = size_t{64} << 20;
+constexpr int64_t kChangedNsMax = 100'000'000;  // For copying, which holds up all writes.
 constexpr size_t kAnswerBytesMax = size_t{512} << 20;
 // How long step 3 may evaluate new segments. The time doubles with each attempt, so that a slow
 // query ends even if segments keep coming.
@@ -322,7 +323,9 @@ class LocalQuery {
   Status CopyChanged(const Db& db) {
     documents_.clear();
     size_t bytes = 0;
+    const int64_t end_ns = QueryClockNs() + kChangedNsMax;
     for (const std::string& key : changed_) {
+      if (options_.held == nullptr && QueryClockNs() > end_ns) return Lags();
       const Object* const object = db.FindNoTouch(key);
       if (object == nullptr || !IsCovered(schema_, *object) || unserved_[object->Slot()]) continue;
       db.NoteAllFields(*object);

@@ -35,8 +35,9 @@ size_t MissingGraphBytes(const Index& index, const Part& part) {
   return part.graphs != nullptr ? 0 : Graphs::EstimateBytes(*index.schema(), *part.segment);
 }
 
-}  // namespace
-
+// Returns the parts that should be merged now, or none. They take at most `bytes_max` together. An
+// `idle` index is merged further than one that is being written, for which it would not pay.
+//
 // A part is merged with all smaller ones once they outweigh it four times. So a document is copied
 // a logarithmic number of times, and the number of parts is logarithmic too.
 View ChooseMerge(View parts, size_t bytes_max, bool idle) {
@@ -57,6 +58,8 @@ View ChooseMerge(View parts, size_t bytes_max, bool idle) {
   }
   return wasteful == parts.end() ? View() : View{*wasteful};
 }
+
+}  // namespace
 
 Merger::Merger(const keyspace::Keyspace* keyspace, Catalog* catalog)
     : keyspace_(*keyspace),

@@ -18,10 +18,6 @@
 
 namespace kiwi::search {
 
-// Returns the parts that should be merged now, or none. They take at most `bytes_max` together. An
-// `idle` index is merged further than one that is being written, for which it would not pay.
-View ChooseMerge(View parts, size_t bytes_max, bool idle);
-
 // The public methods are thread-safe.
 class Merger {
  public:

@@ -49,6 +49,7 @@ Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
 }
 
 void Service::Start() {
+  catalog_.FreeDropped();
   NoteLoading();
   started_ = true;
   if (!catalog_.enabled()->empty()) WakeThreads();

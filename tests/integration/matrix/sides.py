@@ -157,6 +157,7 @@ class Side:
         self.write(("FLUSHALL",), *[("RESTORE", key, *value, "ABSTTL") for key, value in scenario.stored.items()])
         if scenario.command.group == "search":
             self.write(("FT.CREATE", "index", "PREFIX", 1, "k", "SCHEMA", "f1", "TAG", "f2", "TEXT"))
+            wait_until("the index is built", lambda: as_dict(self.admin.command("FT.INFO", "index"))["indexing"] == 0)
         self._catch_up()
         self._condition.after_load(self, scenario)
         redirect = ("REDIRECT", self._listener_id) if scenario.tracking == "ON" else ()

@@ -1,6 +1,7 @@
 """Search on one node: every way in which a document changes, transactions, users, builds, memory and crashes."""
 import pathlib
 import signal
+import struct
 import threading
 
 import pytest
@@ -319,6 +320,32 @@ def test_a_build_keeps_up_with_writes(client):
     fill(client, MANY)
     client.pipeline([CREATE, *[("HSET", f"d:{i}", "t", "b") if i % 2 else ("DEL", f"d:{i}") for i in range(2000)]])
     assert [count(client, query) for query in ("@t:{a}", "@t:{b}")] == [MANY - 2000, 1000]
+
+
+@pytest.mark.slow
+def test_large_merges_and_graphs_run_beside_writes(client, chance):
+    def write(number):
+        vectors[number] = struct.pack("256f", *(chance.random() for _ in range(256)))
+        return "HSET", f"d:{number}", "v", vectors[number]
+
+    def nearest(number):
+        return found(client, "*=>[KNN 1 @v $v EF_RUNTIME 500]", "PARAMS", 2, "v", vectors[number], "TIMEOUT", 0)
+
+    def described():
+        return as_dict(client.command("FT.INFO", "i"))
+
+    vectors, documents = {}, 20000
+    ok(client.command("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 10, "TYPE", "FLOAT32", "DIM", 256,
+                      "DISTANCE_METRIC", "L2", "M", 8, "EF_CONSTRUCTION", 16))
+    for begin in range(0, documents, 500):
+        client.pipeline([write(number) for number in range(begin, begin + 500)])
+    for _ in range(100):
+        numbers = chance.sample(range(documents), 50)
+        client.pipeline([write(number) for number in numbers])
+        assert count(client) == documents and described()["segments"] < 40
+    wait_until("the graphs are built", lambda: described()["pending_graphs"] == 0, seconds=300, pause=0.1)
+    assert stat(client, "documents") == documents and described()["segments"] <= 4
+    assert sum(nearest(number) == [f"d:{number}"] for number in numbers) > 25
 
 
 def test_a_stuck_indexer_delays_writes_once_and_never_gives_a_partial_answer(client):
