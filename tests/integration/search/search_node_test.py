@@ -109,7 +109,7 @@ def test_a_query_sees_every_change_before_and_after_the_indexer(start_node, stor
             assert found(client, "@t:{a}") == expected.split(), change
 
 
-def test_the_test_above_notices_a_stale_index(client):
+def test_a_planted_stale_index_gives_a_wrong_answer(client):
     client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
     settle(client)
     client.pipeline([("FAULT.INJECT", "stale-index"), ("SET", "d:1", "text")])
@@ -167,7 +167,7 @@ def test_large_documents_are_returned_whole(client):
     client.pipeline([CREATE, ("HSET", "d:1", "t", "a", "large", large), ("HSET", "d:2", "t", "a", "large", large),
                      ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$.t", "AS", "t", "TAG"),
                      ("JSON.SET", "j:1", "$", b'{"t":"a","large":"%s"}' % large)])
-    queries = [("FT.SEARCH", index, "@t:{a}", "RETURN", 1, field) for index, field in (("i", "large"), ("j", "$.large"))]
+    queries = [("FT.SEARCH", "i", "@t:{a}", "RETURN", 1, "large"), ("FT.SEARCH", "j", "*", "RETURN", 1, "$.large")]
     expected = [[2, b"d:1", [b"large", large], b"d:2", [b"large", large]], [1, b"j:1", [b"$.large", large]]]
     assert client.pipeline(queries) == expected
     assert client.pipeline([("MULTI",), *queries, ("EXEC",)])[-1] == expected
@@ -355,10 +355,20 @@ def test_a_stuck_indexer_delays_writes_once_and_never_gives_a_partial_answer(cli
     fill(client, MANY)
     assert 0 < stat(client, "write_wait_us") < 10_000_000 and stat(client, "queued_keys") == MANY
     assert "lacks too many changes" in error_of(client.command("FT.SEARCH", "i", "*", "TIMEOUT", 50))
-    client.pipeline([("HSET", f"d:{i}".ljust(1 << 20, "k"), "t", "long") for i in range(66)])
-    assert stat(client, "queued_keys") == 0, "the queue is bounded"
     client.command("FAULT.CLEAR")
-    assert count(client) == MANY + 66
+    assert count(client) == MANY
+
+
+@pytest.mark.slow
+def test_an_index_whose_queue_overflows_is_built_again(client):
+    ok(client.command(*CREATE))
+    settle(client)
+    stall(client)
+    client.pipeline([("HSET", f"d:{i}".ljust(1 << 20, "k"), "t", "a") for i in range(66)])
+    assert (stat(client, "queued_keys"), stat(client, "building_indexes")) == (0, 1)
+    client.command("FAULT.CLEAR")
+    settle(client)
+    assert count(client) == 66
 
 
 def test_indexes_count_for_maxmemory(node, client):
