@@ -26,6 +26,8 @@ const RETRYABLE = [
   /^Lock mismatch for job /,
   // from redlock, when an answer was lost or came too late
   /^The operation was unable to achieve a quorum/, /^Cannot extend an already-expired lock/,
+  // from LangChain, which takes any failure of FT.INFO for a missing index
+  /^Index already exists$/,
   // from socket.io, whose messages may be lost
   /^not heard$/, /^timeout reached while waiting for/,
 ];

@@ -255,7 +255,7 @@ class Run:
         source = self.shards.owner(key)
         target = self.chance.choice([i for i in range(len(self.clusters)) if i != source])
         ok(self.shards.admin(*migrate_command(self.shards.leader(target), key_slot(key), key_slot(key)), index=source))
-        wait_until("the slot has moved", lambda: self.step() or self.shards.owner(key) == target, pause=0)
+        wait_until("the slot has moved", lambda: self.step() or self.shards.owner(key) == target, pause=0.05)
 
     def play(self, seconds=0):
         """Runs every event once, in a random order, and repeats that until `seconds` have passed."""
