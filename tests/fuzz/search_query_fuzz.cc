@@ -64,7 +64,8 @@ void Check(std::string_view input) {
     KIWI_CHECK(DecodeHit(&rest, &decoded) && rest.empty(), "another shard would refuse the hit");
   }
   if (page.hits.empty()) return;
-  (void)ContentOfJson(*request, page.hits[0], json::Value(fixture.packed.data()));
+  StopCheck unlimited;
+  (void)ContentOfJson(*request, page.hits[0], json::Value(fixture.packed.data()), unlimited);
 }
 
 }  // namespace

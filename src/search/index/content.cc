@@ -40,8 +40,11 @@ const Field* LeadingField(const Request& request) {
 
 // Adds the path's first match, unless that is missing or null.
 void AddFirstMatch(const std::string& name, const json::Path& path, json::Value document,
-                   json::Meter& meter, Content* content) {
+                   json::Meter& meter, StopCheck& stop, Content* content) {
+  if (stop.stopped()) return;
+  const int64_t work_before = meter.work_done();
   const std::vector<json::Match> matches = path.Select(document, meter);
+  stop.Spend(16 + static_cast<size_t>(meter.work_done() - work_before));
   if (matches.empty() || matches[0].value.kind() == json::Kind::kNull) return;
   const json::Value value = matches[0].value;
   std::string& text = content->emplace_back(name, "").second;
@@ -58,7 +61,9 @@ void AddFirstMatch(const std::string& name, const json::Path& path, json::Value 
 }  // namespace
 
 Result<Content> ContentOfHash(const Request& request, const Hit& hit,
-                              std::span<const keyspace::HashField> fields) {
+                              std::span<const keyspace::HashField> fields, StopCheck& stop) {
+  const size_t names = fields.size() + (request.returned ? request.returned->size() : 0);
+  if (!stop.Spend(32 * names)) return stop.status();
   Content content = DistanceContent(request, hit);
   if (!request.returned) {
     if (const Field* const leading = LeadingField(request)) {
@@ -90,19 +95,21 @@ Result<Content> ContentOfHash(const Request& request, const Hit& hit,
   return content;
 }
 
-Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document) {
+Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
+                              StopCheck& stop) {
   Content content = DistanceContent(request, hit);
   json::Meter meter(kContentWorkMax, kContentBytesMax);
   if (request.returned) {
     for (const ReturnedField& returned : *request.returned) {
-      AddFirstMatch(returned.name, *returned.path, document, meter, &content);
+      AddFirstMatch(returned.name, *returned.path, document, meter, stop, &content);
     }
   } else {
     if (const Field* const leading = LeadingField(request)) {
-      AddFirstMatch(leading->name, *leading->path, document, meter, &content);
+      AddFirstMatch(leading->name, *leading->path, document, meter, stop, &content);
     }
     content.emplace_back("$", json::ToText(document));
   }
+  KIWI_RETURN_IF_ERROR(stop.status());
   KIWI_RETURN_IF_ERROR(meter.status());
   return content;
 }

@@ -11,6 +11,7 @@
 #include "keyspace/json/value.h"
 #include "keyspace/types/hash_value.h"
 #include "search/index/hits.h"
+#include "search/index/stop_check.h"
 #include "search/language/request.h"
 
 namespace kiwi::search {
@@ -19,10 +20,11 @@ namespace kiwi::search {
 using Content = std::vector<std::pair<std::string, std::string>>;
 
 // `fields` are the live fields of the hash. With RETURN, those that request.returned identifies are
-// enough. Fails if RETURN repeats values so often that they exceed 512 MB.
+// enough. Fails if it is stopped, or if RETURN repeats values so often that they exceed 512 MB.
 Result<Content> ContentOfHash(const Request& request, const Hit& hit,
-                              std::span<const keyspace::HashField> fields);
-// Fails if the paths of RETURN are too expensive.
-Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document);
+                              std::span<const keyspace::HashField> fields, StopCheck& stop);
+// Fails if it is stopped, or if the paths of RETURN are too expensive.
+Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
+                              StopCheck& stop);
 
 }  // namespace kiwi::search

@@ -12,6 +12,7 @@
 #include <string_view>
 #include <tuple>
 #include <utility>
+#include <variant>
 #include <vector>
 
 #include "search/index/field_index.h"
@@ -199,8 +200,9 @@ class Ranker {
     }
     std::vector<Hit> hits;
     for (const DocId doc : best.Take()) {
-      if (!stop_.Spend(32)) break;
-      hits.push_back(HitOf(doc));
+      const Hit& hit = hits.emplace_back(HitOf(doc));
+      const auto* const text = std::get_if<std::string>(&hit.sort_key);
+      if (!stop_.Spend(32 + (hit.key.size() + (text != nullptr ? text->size() : 0)) / 16)) break;
     }
     return hits;
   }

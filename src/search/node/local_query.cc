@@ -74,19 +74,20 @@ class HeldDocument {
   size_t copied_bytes() const { return bytes_.size(); }
 
   // Call this at most once.
-  Result<Content> TakeContent(const Request& request, const Hit& hit) {
+  Result<Content> TakeContent(const Request& request, const Hit& hit, StopCheck& stop) {
     if (json_ != nullptr) json_->AppendTo(&bytes_);
     if (hash_ != nullptr) hash_->ForEach([this](keyspace::HashField f) { Keep(f); });
     const std::string bytes = std::move(bytes_);
     if (request.schema->on_json)
-      return bytes.empty() ? Content() : ContentOfJson(request, hit, json::Value(bytes.data()));
+      return bytes.empty() ? Content()
+                           : ContentOfJson(request, hit, json::Value(bytes.data()), stop);
     std::vector<keyspace::HashField> fields;
     std::string_view rest = bytes;
     for (keyspace::HashField f;
          GetLengthPrefixed(&rest, &f.field) && GetLengthPrefixed(&rest, &f.value);) {
       fields.push_back(f);
     }
-    return ContentOfHash(request, hit, fields);
+    return ContentOfHash(request, hit, fields, stop);
   }
 
  private:
@@ -396,7 +397,7 @@ class LocalQuery {
 
     size_t bytes = 0;
     for (Hit& hit : answer.hits) {
-      KIWI_ASSIGN_OR_RETURN(Content content, held_[hit.origin].TakeContent(request_, hit));
+      KIWI_ASSIGN_OR_RETURN(Content content, held_[hit.origin].TakeContent(request_, hit, stop_));
       const size_t before = bytes;
       for (const auto& field : content)
         bytes += sizeof(field) + field.first.size() + field.second.size();

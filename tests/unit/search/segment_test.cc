@@ -168,8 +168,21 @@ TEST_F(SegmentTest, ReturnsFieldsOfJson) {
   json::Meter meter = json::Meter::Unlimited();
   ASSERT_TRUE(json::Parse(R"({"s":"x","o":{"b":true,"d":2.0}})", meter, &packed).ok());
   const Request request = Parse("*\tRETURN\t8\ts\ts\t$.o\t$.o.b\tAS\tb\t$..d\tmissing");
-  EXPECT_EQ(*ContentOfJson(request, {}, json::Value(packed.data())),
+  EXPECT_EQ(*ContentOfJson(request, {}, json::Value(packed.data()), never_),
             (Content{{"s", "x"}, {"$.o", R"({"b":true,"d":2.0})"}, {"b", "1"}, {"$..d", "2"}}));
+}
+
+TEST_F(SegmentTest, StopsReturnThatFindsNothing) {
+  Index("ON JSON SCHEMA $.s TAG", {});
+  std::string text = "[0";
+  for (int i = 0; i < 50'000; ++i) text += ",0";
+  std::string packed;
+  json::Meter meter = json::Meter::Unlimited();
+  ASSERT_TRUE(json::Parse(text + "]", meter, &packed).ok());
+  StopCheck always([] { return true; });
+  const Result<Content> content =
+      ContentOfJson(Parse("*\tRETURN\t1\t$[?(@>0)]"), {}, json::Value(packed.data()), always);
+  EXPECT_EQ(content.status().message(), "Timeout limit was reached");
 }
 
 // The merged segment is large enough for the additional bitmaps, and its parts are not.
