@@ -51,6 +51,7 @@ class FuzzyWord {
 
 // Returns the entries whose numbers are between `min` and `max`, both included.
 std::pair<size_t, size_t> EntriesBetween(const FieldIndex& index, double min, double max) {
+  if (std::isnan(min) || std::isnan(max)) return {0, 0};
   const auto begin = std::ranges::lower_bound(index.numbers, min);
   const auto end = std::upper_bound(begin, index.numbers.end(), max);
   return {begin - index.numbers.begin(), end - index.numbers.begin()};

@@ -57,6 +57,13 @@ Clause Simplify(Clause group) {
   return group.children.size() == 1 ? std::move(group.children[0]) : std::move(group);
 }
 
+// Turns an exclusive bound into an inclusive one. `inwards` is the infinity towards which the range
+// extends. Returns NaN if no number lies in that direction.
+double NextInwards(double bound, double inwards) {
+  return bound == inwards ? std::numeric_limits<double>::quiet_NaN()
+                          : std::nextafter(bound, inwards);
+}
+
 Kind KindOfPattern(bool star_before, bool star_after) {
   if (star_before) return star_after ? Kind::kInfix : Kind::kSuffix;
   return star_after ? Kind::kPrefix : Kind::kTerm;
@@ -395,7 +402,7 @@ class QueryParser {
 
   // --- numbers and locations ---
 
-  // Returns an inclusive bound. `inwards` is the infinity towards which the range extends.
+  // Returns an inclusive bound, as NextInwards does.
   double Bound(double inwards) {
     Take(",");
     bool exclusive = Take("(");
@@ -403,7 +410,7 @@ class QueryParser {
     const bool parameter_is_exclusive = text.starts_with('(');
     exclusive |= parameter_is_exclusive;
     const double bound = ToNumber(text.substr(parameter_is_exclusive), -kUnbounded, kUnbounded);
-    return exclusive ? std::nextafter(bound, inwards) : bound;
+    return exclusive ? NextInwards(bound, inwards) : bound;
   }
 
   Clause Comparison(const Scope& scope) {
@@ -414,7 +421,7 @@ class QueryParser {
     const bool inclusive = equal || unequal || TakeAdjacent("=");
     OnlyField(scope, FieldType::kNumeric);
     double bound = Number(-kUnbounded, kUnbounded);
-    if (!inclusive) bound = std::nextafter(bound, less ? -kUnbounded : kUnbounded);
+    if (!inclusive) bound = NextInwards(bound, less ? -kUnbounded : kUnbounded);
     Clause range{.kind = Kind::kRange, .fields = scope, .min = bound, .max = bound};
     if (less) {
       range.min = -kUnbounded;
@@ -441,9 +448,11 @@ class QueryParser {
     } else {
       OnlyField(scope, FieldType::kNumeric);
       clause.kind = Kind::kRange;
+      const std::string_view first = rest_;
       clause.min = Bound(kUnbounded);
       SkipSpaces();
-      clause.max = AtAnyOf("]") ? clause.min : Bound(-kUnbounded);
+      if (AtAnyOf("]")) rest_ = first;  // A single number is both bounds.
+      clause.max = Bound(-kUnbounded);
     }
     Expect("]");
     return clause;

@@ -55,7 +55,7 @@ struct Clause {
   int edits = 0;          // For kFuzzy.
   int scored = -1;        // Numbers the clauses that add to a score, from 0.
 
-  double min = 0;  // The inclusive bounds of kRange.
+  double min = 0;  // The inclusive bounds of kRange. If one is NaN, the range is empty.
   double max = 0;
   double longitude = 0;
   double latitude = 0;

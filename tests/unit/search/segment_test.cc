@@ -95,6 +95,7 @@ TEST_F(SegmentTest, MatchesTagsNumbersAndPlaces) {
                  {"@n:[(1 +inf]", "b"},
                  {"@n:[-inf (2]", "ac"},
                  {"@n:[2 1]", ""},
+                 {"@n:[-inf (-inf] | @n<-inf", ""},
                  {"@n:[2] | @n<1", "bc"},
                  {"@n!=1", "bc"},
                  {"@p:[2.3 48.85 4 km]", "a"},
