@@ -27,7 +27,7 @@ class Bitmap {
   void Intersect(const Bitmap& other);
   void Subtract(const Bitmap& other);
 
-  // Visits the members in ascending order, until `visit` returns false.
+  // Visits the members in ascending order, until `visit` returns false. It may remove its member.
   template <typename Visit>
   void ForEach(Visit visit) const {
     for (size_t i = 0; i < words_.size(); ++i) {

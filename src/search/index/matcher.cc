@@ -99,11 +99,12 @@ void Matcher::AddMatches(const Clause& clause, Bitmap* out) {
       return AddRange(clause, out);
     case kRadius:
       return AddRadius(clause, out);
-    case kVectorRange:
-      return segment_.field(clause.fields[0]).present.ForEach([&](DocId doc) {
-        if (DistanceOf(clause, doc)) out->Add(doc);
-        return !stop_.stopped();
-      });
+    case kVectorRange: {
+      Bitmap near = segment_.field(clause.fields[0]).present;
+      Narrow(clause, &near);
+      SpendPass();
+      return out->Unite(near);
+    }
     case kTerm:
     case kPrefix:
     case kSuffix:
@@ -118,9 +119,34 @@ void Matcher::AddMatches(const Clause& clause, Bitmap* out) {
 Bitmap Matcher::Intersection(const Clause& clause) {
   Bitmap matches = Match(clause.children[0]);
   for (size_t i = 1; i < clause.children.size() && SpendPass(); ++i) {
-    matches.Intersect(Match(clause.children[i]));
+    Narrow(clause.children[i], &matches);
   }
   return matches;
+}
+
+void Matcher::Narrow(const Clause& clause, Bitmap* docs) {
+  const auto keep_if = [&](auto matches) {
+    docs->ForEach([&](DocId doc) {
+      if (!matches(doc)) docs->Remove(doc);
+      return stop_.Spend(2);
+    });
+  };
+  if (clause.kind == Clause::Kind::kVectorRange) {
+    return keep_if([&](DocId doc) { return DistanceOf(clause, doc).has_value(); });
+  }
+  if (clause.kind == Clause::Kind::kNot) return docs->Subtract(Match(clause.children[0]));
+  if (clause.kind == Clause::Kind::kRange) {
+    // AddRange sets up to about quantile_step bits one by one, and a lookup costs as much as eight.
+    // The step is 0 if a document has several numbers.
+    const FieldIndex& index = segment_.field(clause.fields[0]);
+    const auto [begin, end] = EntriesBetween(index, clause.min, clause.max);
+    if (8 * docs->Count() < std::min(end - begin, index.quantile_step)) {
+      return keep_if([&](DocId doc) {
+        return index.sort_numbers[doc] >= clause.min && index.sort_numbers[doc] <= clause.max;
+      });
+    }
+  }
+  docs->Intersect(Match(clause));
 }
 
 void Matcher::ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(size_t)> visit) {
@@ -218,7 +244,8 @@ void Matcher::AddRadius(const Clause& circle, Bitmap* out) {
   constexpr double kEarthRadiusM = 6372797.560856;  // As for GEODIST.
   constexpr double kRadian = std::numbers::pi / 180;
   const auto haversine = [](double degrees) {
-    return std::pow(std::sin(degrees * kRadian / 2), 2);
+    const double sine = std::sin(degrees * kRadian / 2);
+    return sine * sine;
   };
   const FieldIndex& index = segment_.field(circle.fields[0]);
   const double reach = std::min(circle.radius / kEarthRadiusM / kRadian, 180.0);  // In degrees.

@@ -20,6 +20,7 @@ class Matcher {
   Matcher(const Schema& schema, const Segment& segment, StopCheck& stop)
       : schema_(schema), segment_(segment), stop_(stop) {}
 
+  // Returns a bitmap of the segment's size.
   Bitmap Match(const Clause& clause);
   // Visits the terms of one of the clause's fields that the clause matches.
   void ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(size_t term)> visit);
@@ -29,6 +30,8 @@ class Matcher {
  private:
   void AddMatches(const Clause& clause, Bitmap* out);
   Bitmap Intersection(const Clause& clause);
+  // Removes the documents that do not match. Tests them one by one if that is cheaper than Match.
+  void Narrow(const Clause& clause, Bitmap* docs);
   void AddTerm(const FieldIndex& index, size_t term, Bitmap* out);
   void AddPhrase(const Clause& phrase, Bitmap* out);
   void AddRange(const Clause& range, Bitmap* out);

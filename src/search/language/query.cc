@@ -250,6 +250,10 @@ class QueryParser {
         all.children.push_back(Unary(scope, depth));
         SkipSeparators();
       } while (!rest_.empty() && !AtAnyOf("|)="));
+      // Ranges come last, because they are cheaper once other clauses have narrowed the matches.
+      std::ranges::stable_sort(all.children, {}, [](const Clause& child) {
+        return std::pair(child.kind == Kind::kVectorRange, child.kind == Kind::kRange);
+      });
       any.children.push_back(Simplify(std::move(all)));
     } while (Take("|"));
     return Simplify(std::move(any));

@@ -153,6 +153,22 @@ TEST_F(SegmentTest, FindsNearestVectors) {
   EXPECT_EQ(Keys("@v:[VECTOR_RANGE 4 $v]=>{$yield_distance_as:d}\tSORTBY\td" + zero), "cb");
 }
 
+TEST_F(SegmentTest, VectorRangeComparesOnlyWhatTheFilterLeaves) {
+  Index("SCHEMA g TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 8192 DISTANCE_METRIC L2", {});
+  const std::string vector(8'192 * sizeof(float), '\0');
+  for (int i = 0; i < 100; ++i) {
+    const std::string key = std::to_string(i);
+    documents_.push_back(*DocumentOf(*schema_, key, fmt::format("g\t{}\tv\t{}", i, vector)));
+  }
+  segment_ = SegmentOf(*schema_, documents_);
+  StopCheck at_first_check([] { return true; });  // A scan of all vectors would reach it.
+  const Result<Matches> matches =
+      Evaluate(Parse("@v:[VECTOR_RANGE 1 $v] @g:{7}\tPARAMS\t2\tv\t" + vector),
+               {.segment = segment_.get()}, {}, 1, at_first_check);
+  ASSERT_TRUE(matches.ok());
+  EXPECT_EQ(matches->count(), 1u);
+}
+
 TEST_F(SegmentTest, MaskingCorrectsCountAndHits) {
   Index("SCHEMA g TAG", {"g\tx", "g\tx", "g\ty", "g\tx"});
   Matches matches = *Evaluate(Parse("@g:{x}"), {.segment = segment_.get()}, {}, 2, never_);
@@ -220,6 +236,7 @@ TEST_F(SegmentTest, ResultsDoNotDependOnSegments) {
     for (const std::string& query :
          {fmt::format("@n:[{} {}]\tSORTBY\tn\tDESC", low, low + random.Below(200)),
           fmt::format("@m:[{} +inf] -@g:{{{}}}\tSORTBY\tg", 8 * low, word()),
+          fmt::format("@m:[{} 1500] (@n:[{}] | @m:[1000 1003])", low, low),
           fmt::format("\"w0ing w1ing\" | {} ~w2*", word()),
           fmt::format("@p:[20 {} 2000 km]\tSORTBY\tm\tLIMIT\t{}\t5", i, i),
           fmt::format("-{}=>[KNN 7 @v $v]\tPARAMS\t2\tv\t{}A", word(), 100 + low)}) {
