@@ -244,12 +244,16 @@ class Ranker {
     const Clause& target = *request_.query.distance;
     const std::vector<DocId>& entry_docs = segment_.field(target.fields[0]).entry_docs;
     const auto is_match = [&](uint32_t entry) { return matches_.Has(entry_docs[entry]); };
-    std::vector<DocId> docs =
-        view_.graphs->Search(target.fields[0], target.vector, ef, is_match, stop_);
-    docs.resize(std::min(docs.size(), 2 * depth + 16));  // The graph's order is nearly exact.
-    for (DocId& doc : docs) doc = entry_docs[doc];
-    std::ranges::sort(docs);
-    docs.erase(std::unique(docs.begin(), docs.end()), docs.end());
+    std::vector<DocId> docs;
+    Bitmap seen(segment_.size());  // A document may have several vectors.
+    for (const uint32_t entry :
+         view_.graphs->Search(target.fields[0], target.vector, ef, is_match, stop_)) {
+      if (!seen.Has(entry_docs[entry])) docs.push_back(entry_docs[entry]);
+      seen.Add(entry_docs[entry]);
+      // The graph's order is nearly exact. The margin grows with EF, so that a client can make up
+      // for vectors that 8 bits cannot tell apart.
+      if (docs.size() == depth + ef / 3) break;
+    }
     if (docs.size() < depth) return false;
     for (const DocId doc : docs) best->Offer(doc, DistanceOf(doc));
     return true;

@@ -1,5 +1,5 @@
 // hnswlib chooses the links. They are then copied into plain arrays and searched here, because the
-// search of hnswlib 0.6 takes no filter, cannot be stopped, and keeps a lock for every vector.
+// search of hnswlib 0.6 takes no filter, cannot be stopped, and has one EF for all queries.
 //
 // A search is bound by the memory that it reads. So a graph has its own copy of each vector, with
 // one byte for each dimension, and the caller ranks the results by their exact distances.
@@ -49,13 +49,17 @@ class RowFormat {
   RowFormat(Metric metric, const FieldIndex& index)
       : metric_(metric), dimensions_(index.dimensions), center_(dimensions_) {
     // Moving all vectors keeps their L2 distances, which also order normalized vectors by COSINE.
-    // Around their mean, the codes are spent on the differences.
+    // Around their median, the codes are spent on the differences. Unlike the mean, the median is
+    // not moved by one huge vector.
     if (metric == Metric::kInnerProduct) return;
     const size_t count = index.entry_docs.size();
     const size_t step = std::max<size_t>(1, count / 256);
-    const auto samples = static_cast<double>((count + step - 1) / step);
-    for (size_t entry = 0; entry < count; entry += step) {
-      for (size_t i = 0; i < dimensions_; ++i) center_[i] += index.VectorAt(entry)[i] / samples;
+    std::vector<float> samples(count / step);
+    const auto median = samples.begin() + std::ssize(samples) / 2;
+    for (size_t i = 0; i < dimensions_; ++i) {
+      for (size_t n = 0; n < samples.size(); ++n) samples[n] = index.VectorAt(n * step)[i];
+      std::ranges::nth_element(samples, median);
+      center_[i] = *median;
     }
   }
 
@@ -66,12 +70,19 @@ class RowFormat {
   }
   size_t row_size() const { return RowSize(dimensions_); }
 
+  // Returns the work of Compare, in the units of StopCheck.
+  size_t work() const { return 4 + row_size() / 4; }
+
   // `row` must be filled with zeros.
   void Encode(std::span<const float> vector, float* row) const {
     if (dimensions_ < kQuantizedDimensionsMin) {
       std::ranges::copy(vector, row);
       return;
     }
+    // By COSINE, a zero vector is orthogonal to all others, so it gets a dimension of its own.
+    // Otherwise it would seem nearer than most neighbours.
+    const auto is_zero = [](float x) { return x == 0; };
+    if (metric_ == Metric::kCosine && std::ranges::all_of(vector, is_zero)) row[1] = 1;
     double largest = 0;
     for (size_t i = 0; i < dimensions_; ++i) {
       largest = std::max(largest, std::abs(vector[i] - center_[i]));
@@ -84,7 +95,7 @@ class RowFormat {
       codes[i] = static_cast<int8_t>(scaled + std::copysign(0.5, scaled));
     }
     row[0] = static_cast<float>(largest / 127);
-    row[1] = Product(row, row);
+    row[1] += Product(row, row);
   }
 
   // Grows with the distance, and is finite.
@@ -114,24 +125,28 @@ class RowFormat {
 
 namespace {
 
-// Tells hnswlib that each of its points is a pointer to a row.
+// Tells hnswlib that each of its points is a pointer to a row. With a large M, one insertion can
+// compare millions of rows, so the comparisons check for a stop, and cost nothing after it.
 class RowSpace final : public hnswlib::SpaceInterface<float> {
  public:
-  explicit RowSpace(RowFormat* format) : format_(format) {}
+  RowSpace(const RowFormat& format, StopCheck& stop) : format_(format), stop_(stop) {}
 
   size_t get_data_size() override { return sizeof(const float*); }
-  void* get_dist_func_param() override { return format_; }
+  void* get_dist_func_param() override { return this; }
   hnswlib::DISTFUNC<float> get_dist_func() override {
-    return [](const void* a, const void* b, const void* format) {
+    return [](const void* a, const void* b, const void* self) {
+      const RowSpace& space = *static_cast<const RowSpace*>(self);
+      if (!space.stop_.Spend(space.format_.work())) return 0.0f;
       const float* rows[2];
       std::memcpy(&rows[0], a, sizeof(rows[0]));
       std::memcpy(&rows[1], b, sizeof(rows[1]));
-      return static_cast<const RowFormat*>(format)->Compare(rows[0], rows[1]);
+      return space.format_.Compare(rows[0], rows[1]);
     };
   }
 
  private:
-  RowFormat* const format_;
+  const RowFormat& format_;
+  StopCheck& stop_;
 };
 
 }  // namespace
@@ -147,10 +162,10 @@ class Graphs::Graph {
   // Throws if memory runs out. Leaves the graph unusable if it is stopped.
   void Build(const VectorOptions& options, const FieldIndex& index, StopCheck& stop) {
     rows_.resize(size_ * format_.row_size());
-    RowSpace space(&format_);
+    RowSpace space(format_, stop);
     hnswlib::HierarchicalNSW<float> built(&space, size_, options.m, options.ef_construction);
     for (uint32_t node = 0; node < size_; ++node) {
-      if (!stop.Spend(100'000)) return;
+      if (!stop.Spend(index.dimensions)) return;
       float* const row = &rows_[node * format_.row_size()];
       format_.Encode(index.VectorAt(node), row);
       built.addPoint(&row, node);  // One thread adds them, so hnswlib numbers them as we do.
@@ -209,7 +224,7 @@ class Graphs::Graph {
         if (i + 1 < fresh.size()) PrefetchRow(fresh[i + 1]);
         consider(fresh[i]);
       }
-      if (!stop.Spend(list_size_ + fresh.size() * format_.row_size() / 4)) break;
+      if (!stop.Spend(list_size_ + fresh.size() * format_.work())) break;
     }
     std::vector<uint32_t> nodes(best.size());
     for (; !best.empty(); best.pop()) nodes[best.size() - 1] = best.top().second;
@@ -252,7 +267,7 @@ class Graphs::Graph {
     return best.second;
   }
 
-  RowFormat format_;
+  const RowFormat format_;
   const size_t size_;
   const size_t list_size_;  // A list of links has a count, and room for 2 * M nodes.
   std::vector<float> rows_;
@@ -271,7 +286,10 @@ size_t Graphs::EstimateBytes(const Schema& schema, const Segment& segment) {
   for (size_t i = 0; i < schema.fields.size(); ++i) {
     const FieldIndex& index = segment.field(i);
     if (!NeedsGraph(schema.fields[i], index)) continue;
-    const size_t words = RowFormat::RowSize(index.dimensions) + 2 * schema.fields[i].vector.m + 4;
+    // The links exist twice while they are copied, and hnswlib has a lock and a label for each
+    // node.
+    const size_t links = 2 * schema.fields[i].vector.m + 4;
+    const size_t words = RowFormat::RowSize(index.dimensions) + 2 * links + 32;
     bytes += index.entry_docs.size() * words * sizeof(float);
   }
   return bytes;

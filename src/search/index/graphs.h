@@ -18,7 +18,7 @@ namespace kiwi::search {
 // Immutable, and does not refer to the segment. Any number of threads may use it at once.
 class Graphs {
  public:
-  // Estimates the memory of Build's result. Returns 0 if the segment needs no graph, because no
+  // Estimates the memory that Build needs. Returns 0 if the segment needs no graph, because no
   // HNSW field has enough vectors in it.
   static size_t EstimateBytes(const Schema& schema, const Segment& segment);
   // Takes about a millisecond for each vector. Fails if it is stopped, or if memory runs out.

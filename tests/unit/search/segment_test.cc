@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/random.h"
 #include "search/index/content.h"
 #include "search/index/graphs.h"
@@ -253,45 +254,81 @@ TEST_F(SegmentTest, ResultsDoNotDependOnSegments) {
             StatusCode::kAborted);
 }
 
-TEST_F(SegmentTest, GraphFindsMostNeighboursThatPassTheFilter) {
-  constexpr size_t kDimensions = 1'000;
-  Index(
-      "SCHEMA g TAG v VECTOR HNSW 10 TYPE FLOAT32 DIM 1000 DISTANCE_METRIC L2 M 6 "
-      "EF_CONSTRUCTION 20",
-      {});
-  Random random(1);
-  const auto random_vector = [&] {
-    // The vectors lie in four dimensions, far from the origin. No byte of theirs is a tab.
-    float parts[4];
-    for (float& part : parts) part = 1'024 + static_cast<float>(random.Below(256)) / 16;
+class GraphTest : public SegmentTest {
+ protected:
+  static constexpr size_t kDimensions = 1'000;
+
+  // Repeats `parts` until the vector is full.
+  static std::string VectorOf(const std::vector<float>& parts) {
     std::string bytes;
     while (bytes.size() < kDimensions * sizeof(float)) {
-      bytes.append(reinterpret_cast<const char*>(parts), sizeof(parts));
+      bytes.append(reinterpret_cast<const char*>(parts.data()), parts.size() * sizeof(float));
     }
     return bytes;
-  };
-  for (int i = 0; i < 1'000; ++i) {
-    const std::string content = fmt::format("g\t{}\tv\t{}", i % 2, random_vector());
-    documents_.push_back(*DocumentOf(*schema_, std::to_string(i), content));
   }
-  segment_ = SegmentOf(*schema_, documents_);
-  const std::shared_ptr<const Graphs> graphs = *Graphs::Build(*schema_, *segment_, never_);
-  EXPECT_NEAR(graphs->memory_bytes(), Graphs::EstimateBytes(*schema_, *segment_), 50'000);
+  // Returns a vector in four dimensions, far from the origin. No byte of it is a tab.
+  std::string RandomVector() {
+    std::vector<float> parts(4);
+    for (float& part : parts) part = 1'024 + static_cast<float>(random_.Below(256)) / 16;
+    return VectorOf(parts);
+  }
+
+  // Indexes 1,000 vectors, whose tags are 0 and 1 by turns.
+  void IndexVectors(std::string_view metric, FunctionRef<std::string(int)> vector_of) {
+    Index(fmt::format("SCHEMA g TAG v VECTOR HNSW 10 TYPE FLOAT32 DIM {} DISTANCE_METRIC {} M 6 "
+                      "EF_CONSTRUCTION 20",
+                      kDimensions, metric),
+          {});
+    for (int i = 0; i < 1'000; ++i) {
+      const std::string content = fmt::format("g\t{}\tv\t{}", i % 2, vector_of(i));
+      documents_.push_back(*DocumentOf(*schema_, std::to_string(i), content));
+    }
+    segment_ = SegmentOf(*schema_, documents_);
+    graphs_ = *Graphs::Build(*schema_, *segment_, never_);
+  }
+
+  Random random_{1};
+  std::shared_ptr<const Graphs> graphs_;
+};
+
+TEST_F(GraphTest, FindsMostNeighboursDespiteFilterAndOutlier) {
+  IndexVectors("L2", [&](int i) { return i == 0 ? VectorOf({1e12f}) : RandomVector(); });
+  const size_t estimate = Graphs::EstimateBytes(*schema_, *segment_);
+  EXPECT_LT(graphs_->memory_bytes(), estimate);
+  EXPECT_GT(graphs_->memory_bytes(), estimate / 2);
 
   size_t found = 0;
   for (int i = 0; i < 10; ++i) {
     const Request request =
-        Parse("@g:{1}=>[KNN 10 @v $v EF_RUNTIME 20]\tPARAMS\t2\tv\t" + random_vector());
+        Parse("@g:{1}=>[KNN 10 @v $v EF_RUNTIME 20]\tPARAMS\t2\tv\t" + RandomVector());
     const std::vector<Hit> exact = Search(request, {{{.segment = segment_.get()}}}).hits;
-    const std::vector<uint32_t> entries = graphs->Search(
+    const std::vector<uint32_t> entries = graphs_->Search(
         1, request.query.distance->vector, 20, [](uint32_t) { return true; }, never_);
     EXPECT_EQ(entries.size(), 20u);  // Otherwise the evaluation would fall back on a scan.
-    for (const Hit& hit : Search(request, {{{segment_.get(), nullptr, graphs.get()}}}).hits) {
+    for (const Hit& hit : Search(request, {{{segment_.get(), nullptr, graphs_.get()}}}).hits) {
       EXPECT_EQ(std::stoi(hit.key) % 2, 1);
       found += hit.distance <= exact.back().distance;
     }
   }
   EXPECT_GE(found, 95u);
+
+  StopCheck always([] { return true; });
+  EXPECT_EQ(Graphs::Build(*schema_, *segment_, always).status().code(), StatusCode::kAborted);
+}
+
+TEST_F(GraphTest, ZeroVectorsDoNotDisplaceNeighbours) {
+  // The neighbours of these vectors have a cosine of about 0.3.
+  const auto random_signs = [&] {
+    std::vector<float> parts(100);
+    for (float& part : parts) part = random_.OneIn(2) ? 1 : -1;
+    return VectorOf(parts);
+  };
+  IndexVectors("COSINE", [&](int i) { return i % 20 == 0 ? VectorOf({0}) : random_signs(); });
+  const Request request = Parse("*=>[KNN 10 @v $v]\tPARAMS\t2\tv\t" + random_signs());
+  const std::vector<uint32_t> entries =
+      graphs_->Search(1, request.query.distance->vector, 10, [](uint32_t) { return true; }, never_);
+  ASSERT_EQ(entries.size(), 10u);
+  for (const DocId doc : entries) EXPECT_NE(std::stoi(std::string(segment_->key(doc))) % 20, 0);
 }
 
 }  // namespace
