@@ -192,6 +192,9 @@ Status ParseIndexOption(Arguments& args, Schema* schema) {
     std::vector<std::string>& words = schema->stopwords.emplace(list.begin(), list.end());
     for (std::string& word : words) word = AsciiLower(word);
     std::ranges::sort(words);
+    schema->lower_stopwords = words;
+    for (std::string& word : schema->lower_stopwords) ToLowerCase(&word);
+    std::ranges::sort(schema->lower_stopwords);
   } else if (PositionOf(kUnsupportedIndexOptions, option)) {
     return Unsupported(option);
   } else {
@@ -235,7 +238,7 @@ std::optional<size_t> Schema::Find(std::string_view name) const {
 }
 
 bool Schema::IsStopword(std::string_view word) const {
-  if (stopwords) return std::binary_search(stopwords->begin(), stopwords->end(), word);
+  if (stopwords) return std::binary_search(lower_stopwords.begin(), lower_stopwords.end(), word);
   return word.size() <= 5 && std::ranges::binary_search(kDefaultStopwords, word);
 }
 

@@ -76,11 +76,12 @@ struct Schema {
   // Sorted, and unset for the default list. Only ASCII letters are converted to lower case, because
   // a definition must not depend on the version of Unicode.
   std::optional<std::vector<std::string>> stopwords;
+  std::vector<std::string> lower_stopwords;  // Sorted, and converted as words are. Not stored.
   std::vector<Field> fields;
 };
 
-// Parses the arguments of FT.CREATE after the name. The verdict and the schema depend only on the
-// arguments, and the time is linear in at most kDefinitionBytesMax, so apply may call this.
+// Parses the arguments of FT.CREATE after the name. The verdict and the stored form depend only on
+// the arguments, and the time is linear in at most kDefinitionBytesMax, so apply may call this.
 Result<std::shared_ptr<const Schema>> ParseSchema(std::span<const std::string_view> args);
 
 // Returns canonical arguments, from which ParseSchema makes an equal schema. They are the stored

@@ -33,6 +33,10 @@ TEST(SearchLanguageTest, StoredFormIsStable) {
             "EF_RUNTIME 10 EPSILON 0.01 INDEXMISSING ");
 }
 
+TEST(SearchLanguageTest, StopwordsIgnoreCaseBeyondAscii) {
+  EXPECT_TRUE(SchemaOf("STOPWORDS 2 Über ça SCHEMA t TEXT")->IsStopword("über"));
+}
+
 TEST(SearchLanguageTest, RefusesBadSchemas) {
   std::string wide = "SCHEMA";
   for (size_t i = 0; i <= kFieldsMax; ++i) wide += fmt::format(" f{} TAG", i);
