@@ -51,7 +51,9 @@ View ChooseMerge(View parts, size_t bytes_max, bool idle) {
   for (auto first = parts.begin(); first != parts.end(); ++first) {
     const size_t weight = MergeWeight(*first);
     smaller -= weight;
-    if (weight > bytes_max / 2 || smaller < (idle ? weight / 4 : weight * 4)) continue;
+    // A merge discards the part's graphs, which cost far more than the copy.
+    const size_t smaller_min = !idle ? weight * 4 : weight / (first->graphs != nullptr ? 4 : 8);
+    if (weight > bytes_max / 2 || smaller < smaller_min) continue;
     auto last = first;
     for (size_t sum = 0; last != parts.end() && (sum += MergeWeight(*last)) <= bytes_max;) ++last;
     return {first, last};
