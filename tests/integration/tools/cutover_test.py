@@ -538,3 +538,17 @@ def test_a_sentinel_may_be_the_source(node, master, start_reference):
     assert node.command("GET", "k") == b"1" and holds_writes(master)
     succeeded(ctl(*words, "--unpause", "--master", "mymaster", env=login))
     assert not holds_writes(master)
+
+
+@pytest.mark.slow
+def test_a_cutover_waits_for_a_script_of_the_source(node, start_reference, tmp_path):
+    source = start_reference({"busy-reply-threshold": 10})
+    url = f"redis://127.0.0.1:{source.port}"
+    with RunningImport(tmp_path, node, "--cutover", "--follow", "--no-watch", url) as running, source.client() as busy:
+        running.await_line("starts the cutover")
+        busy.send(b"EVAL 'while true do end' 0\r\n")
+        wait_until("the source is busy", lambda: source.command("PING").startswith("BUSY"))
+        running.start_cutover()
+        running.await_line("the cutover waits")
+        ok(source.command("SCRIPT", "KILL"))
+        assert running.wait() == 0, running.said()
