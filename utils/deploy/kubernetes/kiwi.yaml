@@ -171,7 +171,7 @@ spec:
                   app.kubernetes.io/component: server
       containers:
         - name: kiwi
-          image: "kiwi:0.9.0"
+          image: "kiwi:0.10.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -273,7 +273,7 @@ spec:
       restartPolicy: Never
       containers:
         - name: setup
-          image: "kiwi:0.9.0"
+          image: "kiwi:0.10.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
