@@ -104,9 +104,11 @@ bool DeleteIndexedKeys(Context& ctx) {
   if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
   const IndexRef index = ctx.server->search->Find(ctx.args[1]);
   if (index == nullptr) return fail(kUnknownIndex);
-  if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
-  if (index->schema()->fields.empty()) return fail(index->state().fault.message());
   for (uint64_t cursor = 0;;) {
+    // The user may lose its rights between two steps.
+    if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
+    // A definition that cannot be read does not say which keys are its documents.
+    if (index->schema()->fields.empty()) return fail(index->state().fault.message());
     if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, *index);
     const request::WriteResult step = request::ExecuteInternalWrite(
         ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));
