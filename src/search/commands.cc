@@ -113,7 +113,8 @@ bool DeleteIndexedKeys(Context& ctx) {
     const request::WriteResult step = request::ExecuteInternalWrite(
         ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));
     if (!step.ok()) return fail(step.status().message());
-    if ((cursor = step->count) == 0) return true;
+    cursor = step->count;
+    if (cursor == 0) return true;
   }
 }
 

@@ -260,7 +260,7 @@ void Index::Replace(uint64_t epoch, const View& sources, std::shared_ptr<const S
   if (epoch == epoch_) old = Install(std::move(next));
 }
 
-void Index::Attach(const Segment& segment, std::shared_ptr<const Graphs> graphs) {
+void Index::Attach(const Segment& segment, const std::shared_ptr<const Graphs>& graphs) {
   MutexLock editing(edit_mu_);
   MutexLock lock(mu_);
   View next = *view_;

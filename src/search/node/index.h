@@ -171,7 +171,7 @@ class Index {
   // Replaces the parts `sources` by `merged`, in which the documents that have died since are dead.
   void Replace(uint64_t epoch, const View& sources, std::shared_ptr<const Segment> merged)
       KIWI_EXCLUDES(edit_mu_, mu_);
-  void Attach(const Segment& segment, std::shared_ptr<const Graphs> graphs)
+  void Attach(const Segment& segment, const std::shared_ptr<const Graphs>& graphs)
       KIWI_EXCLUDES(edit_mu_, mu_);
 
   // Leaves IndexInfo::pending_graphs at 0.

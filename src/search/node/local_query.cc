@@ -133,14 +133,8 @@ class LocalQuery {
     for (int64_t locked_ns = kLockedNsMin; !at_moment;
          locked_ns = std::min(2 * locked_ns, kLockedNsMax)) {
       KIWI_RETURN_IF_ERROR(EvaluateView(stop_));
-      KIWI_RETURN_IF_ERROR(Locked([&](const Db& db) {
-        KIWI_RETURN_IF_ERROR(Observe(db));
-        StopCheck brief([end_ns = QueryClockNs() + locked_ns] { return QueryClockNs() >= end_ns; });
-        at_moment = EvaluateView(brief).ok();
-        if (!at_moment) return Status();
-        KIWI_RETURN_IF_ERROR(CopyChanged(db));
-        return HoldDocuments(db);
-      }));
+      KIWI_RETURN_IF_ERROR(
+          Locked([&](const Db& db) { return TakeMoment(db, locked_ns, &at_moment); }));
     }
     KIWI_RETURN_IF_ERROR(EvaluateChanged());
     return MakeAnswer();
@@ -162,6 +156,16 @@ class LocalQuery {
       status = step(Db(db.keyspace(), 0, access));
     });
     return status;
+  }
+
+  // Step 3. Leaves *taken false if new segments take longer than `locked_ns` to evaluate.
+  Status TakeMoment(const Db& db, int64_t locked_ns, bool* taken) {
+    KIWI_RETURN_IF_ERROR(Observe(db));
+    StopCheck brief([end_ns = QueryClockNs() + locked_ns] { return QueryClockNs() >= end_ns; });
+    *taken = EvaluateView(brief).ok();
+    if (!*taken) return {};
+    KIWI_RETURN_IF_ERROR(CopyChanged(db));
+    return HoldDocuments(db);
   }
 
   Status Lags() const {
@@ -333,7 +337,8 @@ class LocalQuery {
       Result<Document> document = CopyDocument(schema_, *object, expiry_ms_);
       if (!stop_.Spend(object->memory_bytes())) return stop_.status();
       if (!document.ok()) continue;
-      if ((bytes += document->memory_bytes()) > kChangedBytesMax) return Lags();
+      bytes += document->memory_bytes();
+      if (bytes > kChangedBytesMax) return Lags();
       documents_.push_back(std::move(*document));
     }
     return {};

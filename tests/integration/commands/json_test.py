@@ -107,7 +107,7 @@ def test_redis_py_works_with_its_default_settings(node):
         assert documents.arrappend("k", "$.tags", "a", {"b": None}) == [2]
         assert (documents.numincrby("k", ".n", 0.5), documents.strappend("k", "x", ".name")) == (1.5, 3)
         assert documents.mget(["k", "none"], ".") == [{"name": "éx", "tags": ["a", {"b": None}], "n": 1.5}, None]
-        assert [module["name"] for module in library.info()["modules"]] == ["ReJSON"]
+        assert [module["name"] for module in library.info()["modules"]] == ["ReJSON", "search"]
 
 
 # --- bad input ---
