@@ -37,17 +37,22 @@ bool KeepsLog(const Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
 
-}  // namespace
-
-raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands) {
+raft::Payload EncodeCommands(const std::vector<std::vector<std::string>>& commands,
+                             uint64_t feature_level) {
   if (commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
-  raft::AppendEnvelope({.time = {}}, data.get());
+  raft::AppendEnvelope({.feature_level = feature_level, .time = {}}, data.get());
   for (const std::vector<std::string>& command : commands) {
     raft::AppendCommand(/*db=*/0, std::vector<std::string_view>(command.begin(), command.end()),
                         data.get());
   }
   return data;
+}
+
+}  // namespace
+
+raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands) {
+  return EncodeCommands(commands, raft::kBaseFeatureLevel);
 }
 
 // --- Opening ---
@@ -474,9 +479,11 @@ Status DataDir::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;
   if (!identity_.donates() && token.commands.empty()) return {};
-  const std::vector<raft::Entry> first = {{.term = initial_.hard_state.term + 1,
-                                           .index = log_->LastIndex() + 1,
-                                           .data = EncodeFirstEntry(token.commands)}};
+  // The level decides whether a copy of the shared state installs its search indexes.
+  const std::vector<raft::Entry> first = {
+      {.term = initial_.hard_state.term + 1,
+       .index = log_->LastIndex() + 1,
+       .data = EncodeCommands(token.commands, token.membership.FeatureLevel())}};
   raft::Membership membership = token.membership;
   // Give the membership the index of the generation's first entry. Snapshots older than the
   // membership's index are never sent, so every node that can become leader will have that entry.
