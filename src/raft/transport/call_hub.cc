@@ -21,6 +21,8 @@ constexpr ServiceKind kCallBody = 2;
 constexpr size_t kOpenCallsMax = 4096;  // per address
 // A call is refused while this many bytes are unsent in its Lane.
 constexpr size_t kCallLaneBytes = size_t{64} << 20;
+// A full bulk Lane still takes replies up to this size.
+constexpr size_t kSmallReplyBytes = kCallLaneBytes / kOpenCallsMax;
 
 size_t UnsentIn(const Link* link, bool bulk) {
   if (link == nullptr || link->queue() == nullptr) return 0;
@@ -148,6 +150,9 @@ void CallHub::SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& r
 void CallHub::OnReply(Channel& channel, Header header, std::string body) {
   if (header.verdict == Verdict::kServed)
     return Finish(channel, header.id, CallMessage{std::move(header.head), std::move(body)});
+  if (header.verdict == Verdict::kDropped)
+    return Finish(channel, header.id,
+                  Status(StatusCode::kBusy, "too many replies are queued at " + channel.address));
   const Status refusal = header.verdict == Verdict::kCut ? CutByFault() : NoCallee();
   Finish(channel, header.id, refusal.WithContext("node " + channel.address), /*arrived=*/false);
 }
@@ -201,8 +206,14 @@ void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string 
   if (channel.local) return OnReply(channel, std::move(header), std::move(body));
   Link& link = *channel.link;
   if (!link.established()) return;
-  if (UnsentIn(&link, bulk) >= kCallLaneBytes)
+  // One bulk reply can fill its Lane, which must not end the other calls on this connection.
+  const size_t unsent = UnsentIn(&link, bulk);
+  if (unsent >= kCallLaneBytes + (bulk ? options_.max_message_bytes : 0))
     return link.Close(LinkError::kReset, Status(StatusCode::kBusy, "the caller reads too slowly"));
+  if (unsent >= kCallLaneBytes && body.size() > kSmallReplyBytes) {
+    header = {.id = header.id, .verdict = Verdict::kDropped};
+    body = std::string();
+  }
   Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply, header,
         std::make_shared<const std::string>(std::move(body)));
 }

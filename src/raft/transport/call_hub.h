@@ -70,7 +70,7 @@ class CallHub final : public Calls, private LinkOwner {
     int64_t deadline_ms = 0;
     Done done;
   };
-  enum class Verdict : uint8_t { kServed, kNoCallee, kCut };
+  enum class Verdict : uint8_t { kServed, kNoCallee, kCut, kDropped };
   // Metadata of a request or reply. The header is sent as a service message of its own, just before
   // the body.
   struct Header {

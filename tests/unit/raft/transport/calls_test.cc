@@ -2,6 +2,7 @@
 #include "raft/transport/calls.h"
 
 #include <future>
+#include <vector>
 
 #include "unit/raft/transport/transport_test_util.h"
 
@@ -72,6 +73,39 @@ TEST_F(CallsTest, ServiceWithoutCalleeIsRefused) {
   EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
   EXPECT_FALSE(outcome.sent);
   EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).reply.ok());
+}
+
+TEST_F(CallsTest, FullBulkLaneDropsOnlyLargeReplies) {
+  static constexpr size_t kSizes[] = {96 << 20, 1 << 20, 10};
+  // Answers all calls at once, so that the first reply is still unsent when the others follow.
+  struct Burst final : Callee {
+    void OnCall(CallMessage /*request*/, Reply reply) override {
+      replies.push_back(std::move(reply));
+      if (replies.size() < std::size(kSizes)) return;
+      for (size_t i = 0; i < replies.size(); ++i) replies[i]({"", std::string(kSizes[i], 'x')});
+    }
+    std::vector<Reply> replies;
+  };
+  Burst burst;
+  TestNode node(2);
+  node.transport->calls().SetCallee(CallService::kShards, &burst);
+  node.Start();
+  std::vector<std::future<StatusCode>> codes;
+  while (codes.size() < std::size(kSizes)) {
+    const auto done = std::make_shared<std::promise<StatusCode>>();
+    codes.push_back(done->get_future());
+    tool_.calls().Call({.host = "127.0.0.1",
+                        .port = node.options.port,
+                        .body = std::make_shared<const std::string>(),
+                        .bulk = true,
+                        .timeout_ms = 30'000},
+                       [done](const Result<CallMessage>& reply, bool /*sent*/) {
+                         done->set_value(reply.status().code());
+                       });
+  }
+  EXPECT_EQ(codes[0].get(), StatusCode::kOk);
+  EXPECT_EQ(codes[1].get(), StatusCode::kBusy);
+  EXPECT_EQ(codes[2].get(), StatusCode::kOk);
 }
 
 TEST_F(CallsTest, CallerNeedsTheSecret) {
