@@ -1,7 +1,7 @@
 // FT.CREATE, FT.DROPINDEX, FT.SEARCH, FT.INFO and FT._LIST.
 //
-// All but FT._LIST are detached calls (commands/core/detached.h). Inside a transaction or a script
-// they hold all stripes instead, and cannot wait.
+// All are detached calls (commands/core/detached.h). Inside a transaction or a script they hold all
+// stripes instead, and cannot wait.
 
 #include <algorithm>
 #include <cstdint>
@@ -67,6 +67,12 @@ search::ShardedSearch* ShardsOf(const Context& ctx) {
 
 // --- definitions ---
 
+// Call this before telling a client that an index exists, because it may then query any shard.
+void AwaitDefinitions(const Context& ctx) {
+  if (auto* const shards = ShardsOf(ctx); shards != nullptr && ctx.detached != nullptr)
+    shards->AwaitDefinitions();
+}
+
 // Runs kIndexCommand, and replies with its result.
 void ChangeDefinition(Context& ctx, const std::vector<std::string>& change) {
   const std::vector<std::string_view> args(change.begin(), change.end());
@@ -87,6 +93,7 @@ void FtCreate(Context& ctx) {
   // Some programs try to create their indexes before every write, so spare them the log.
   if (ctx.detached != nullptr && ctx.session->consistency().level == ReadLevel::kLinearizable &&
       ctx.server->search->Find(name) != nullptr) {
+    AwaitDefinitions(ctx);
     return ctx.reply.Error(kIndexExists);
   }
   const auto schema = search::ParseSchema(ctx.args.subspan(2));
@@ -128,6 +135,7 @@ void FtDropIndex(Context& ctx) {
 
 void FtList(Context& ctx) {
   const std::vector<std::string> names = ctx.server->search->Names();
+  if (!names.empty()) AwaitDefinitions(ctx);
   ctx.reply.Set(names.size());
   for (const std::string& name : names) ctx.reply.Bulk(name);
 }
@@ -206,9 +214,7 @@ constexpr CommandTraits kDefinitionTraits = {
 constexpr CommandSpec kSearchCommands[] = {
     Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(N) where N is the number of indexes", "Lists the search indexes."},
-         {.feature_level = keyspace::kSearchLevel,
-          .determinism = Determinism::kNever,
-          .cost = CostOfSearch}),
+         kQueryTraits),
     Spec("ft.create", FtCreate, -2, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
           "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "

@@ -67,8 +67,8 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
     : parts_(options, std::move(engine), config, clock, hooks) {
   if (options.cluster_enabled && parts_.cluster) {
     sharding_ = std::make_unique<shards::Sharding>(parts_.local_node(), &parts_.view);
-    sharded_search_ =
-        std::make_unique<search::ShardedSearch>(sharding_->local(), &parts_.view, &parts_.channel);
+    sharded_search_ = std::make_unique<search::ShardedSearch>(
+        sharding_->local(), &sharding_->change_forwarder(), &parts_.view, &parts_.channel);
     parts_.recovery_job.healer().WatchShards([this] { return sharding_->MissesShard(); });
   } else if (parts_.cluster) {
     no_sharding_ = std::make_unique<shards::RefusingBus>(

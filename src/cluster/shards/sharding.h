@@ -66,6 +66,7 @@ class Sharding {
   DirectoryService& directory() { return directory_; }
   Migrator& migrator() { return migrator_; }
   Balancer& balancer() { return balancer_; }
+  ChangeForwarder& change_forwarder() { return change_forwarder_; }
   LocalShard local();
 
  private:

@@ -157,8 +157,7 @@ Status IndexCopier::Copy() {
   for (const auto& [name, create] : wanted_) {
     if (const auto copy = before.find(name); copy == before.end() || copy->second != create)
       KIWI_RETURN_IF_ERROR(drop(name));
-    // An unchanged index is created again too, because a FLUSHALL of the source may have dropped
-    // it.
+    // Create an unchanged index too, because a replayed FLUSHALL may have dropped it.
     KIWI_ASSIGN_OR_RETURN(const client::Value reply, kiwi_(create));
     if (reply.error && reply.text != "Index already exists")
       ReportOnce("the index " + QuoteArg(name), reply.text);

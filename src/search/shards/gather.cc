@@ -10,8 +10,8 @@ namespace {
 
 constexpr int64_t kFirstRetryPauseMs = 10;
 constexpr int64_t kRetryPauseMsMax = 200;
-// Bounds the retries of a command with a long TIMEOUT, whose client may have disconnected.
-constexpr int64_t kRetryingMsMax = 60'000;
+// Large queries of other clients cannot fail a command whose replies stay below this size.
+constexpr size_t kSmallRepliesBytes = size_t{256} << 10;
 // The time in which a shard can report its own timeout, which has the more helpful message.
 constexpr int64_t kShardReplySlackMs = 500;
 // After so many restarts, the steps of a deletion no longer extend its deadline.
@@ -19,9 +19,10 @@ constexpr int kDeletionRestartsMax = 10;
 
 }  // namespace
 
-Gather::Gather(ShardRequest request, int64_t begin_ms)
+Gather::Gather(ShardRequest request, int64_t begin_ms, std::shared_ptr<HeldBytes> node_bytes)
     : request_(std::move(request)),
-      timeout_ms_(request_.timeout_ms),
+      timeout_ms_(std::min(request_.timeout_ms, ShardRequest::kTimeoutMsMax)),
+      node_bytes_(std::move(node_bytes)),
       begin_ms_(begin_ms),
       pause_ms_(kFirstRetryPauseMs) {}
 
@@ -29,7 +30,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
                                           FunctionRef<uint64_t(shards::ShardId)> leader_of) {
   if (!outcome_ && Covered() == shards::SlotSet::All()) outcome_ = Status();
   if (outcome_) return {};
-  if (now_ms - begin_ms_ >= std::min(timeout_ms_, kRetryingMsMax)) {
+  if (now_ms - begin_ms_ >= timeout_ms_) {
     if (std::ranges::all_of(shards_, [](const auto& entry) { return entry.second.call == 0; }))
       GiveUp(directory);
     return {};
@@ -43,7 +44,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
   if (due && !FindMissing(directory)) {
     // All owners have replied, so slots have moved between their replies, or are moving still.
     if (deletes()) deleted_ = Covered();
-    std::erase_if(shards_, [](const auto& entry) { return entry.second.reply.has_value(); });
+    DropReplies();
     ++restarts_;
   }
 
@@ -83,9 +84,20 @@ void Gather::OnReply(shards::ShardId shard_id, uint64_t id, Result<std::string> 
     shard.cursor = reply->cursor;
     shard.continues = true;
     if (restarts_ < kDeletionRestartsMax) begin_ms_ = now_ms;
-  } else {
-    shard.reply = *std::move(bytes);
+    return;
   }
+  own_bytes_ += bytes->size();
+  const size_t node_bytes = *node_bytes_ += bytes->size();
+  shard.reply = *std::move(bytes);
+  if (node_bytes <= kHeldBytesMax || own_bytes_ <= kSmallRepliesBytes) return;
+  DropReplies();
+  Fail("ERR the results that this node is merging exceed 512 MB; " +
+       std::string(kSmallerPageAdvice));
+}
+
+void Gather::DropReplies() {
+  std::erase_if(shards_, [](const auto& entry) { return entry.second.reply.has_value(); });
+  *node_bytes_ -= std::exchange(own_bytes_, 0);
 }
 
 void Gather::Fail(std::string error) {

@@ -6,8 +6,11 @@
 // attempts. A deletion may visit a slot twice, so its coverage adds up over all attempts.
 #pragma once
 
+#include <atomic>
+#include <cstddef>
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
@@ -30,8 +33,16 @@ class Gather {
     int64_t timeout_ms = 0;
   };
 
+  // The size of the replies that all commands of a node hold.
+  using HeldBytes = std::atomic<size_t>;
+  // A command fails if its replies raise HeldBytes above this, unless they are small.
+  static constexpr size_t kHeldBytesMax = size_t{512} << 20;
+
   // `request.timeout_ms` counts from `begin_ms`. For a deletion, it counts from the latest step.
-  Gather(ShardRequest request, int64_t begin_ms);
+  Gather(ShardRequest request, int64_t begin_ms, std::shared_ptr<HeldBytes> node_bytes);
+  ~Gather() { DropReplies(); }
+  Gather(const Gather&) = delete;
+  Gather& operator=(const Gather&) = delete;
 
   ShardRequest& request() { return request_; }
   // Sets outcome() if the command has ended, and otherwise returns the calls that are due. Each of
@@ -67,9 +78,12 @@ class Gather {
   // Returns a shard that has slots according to `directory`, and has not replied.
   std::optional<shards::ShardId> FindMissing(const shards::Directory& directory) const;
   void GiveUp(const shards::Directory& directory);
+  void DropReplies();
 
   ShardRequest request_;
   const int64_t timeout_ms_;
+  const std::shared_ptr<HeldBytes> node_bytes_;
+  size_t own_bytes_ = 0;  // This command's share of *node_bytes_.
   int64_t begin_ms_;
   int64_t next_attempt_ms_ = 0;
   int64_t pause_ms_;

@@ -47,8 +47,8 @@ Result<std::string> EncodeAnswer(const Request& request, const Answer& answer) {
     EncodeHit(hit, &out);
     if (out.size() + fields.size() > kShardAnswerBytesMax) {
       return Status(StatusCode::kInvalidArgument,
-                    "ERR the results of one shard up to the end of the page exceed 256 MB; lower "
-                    "LIMIT's offset or count, or use RETURN or NOCONTENT");
+                    "ERR the results of one shard up to the end of the page exceed 256 MB; " +
+                        std::string(kSmallerPageAdvice));
     }
     PutLengthPrefixed(&out, fields);
   }
@@ -71,6 +71,7 @@ Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> 
         return MalformedShardReply();
       hit.origin = fields.size() - 1;
     }
+    KeepBest(request, request.depth(), &hits);  // A deep page has a million hits of each shard.
   }
   Page page = MakePage(request, std::move(hits), matches);
   Answer answer{.total = page.total, .hits = std::move(page.hits)};

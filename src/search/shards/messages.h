@@ -22,11 +22,14 @@ namespace kiwi::search {
 
 // The limit for one shard's hits and their fields.
 inline constexpr size_t kShardAnswerBytesMax = size_t{256} << 20;
+inline constexpr std::string_view kSmallerPageAdvice =
+    "lower LIMIT's offset or count, or use RETURN or NOCONTENT";
 
 struct ShardRequest {
   // The numbers are part of the wire format.
   enum class Kind : uint8_t { kSearch = 0, kInfo = 1, kDelete = 2 };
-  static constexpr int64_t kTimeoutMsMax = int64_t{24} * 3600 * 1000;
+  // Caps TIMEOUT, because nobody notices if the client of a suspended command disconnects.
+  static constexpr int64_t kTimeoutMsMax = 60'000;
 
   bool Valid() const {
     return kind <= Kind::kDelete && timeout_ms >= 0 && timeout_ms <= kTimeoutMsMax &&

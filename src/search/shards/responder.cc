@@ -6,11 +6,13 @@
 #include <utility>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/fields.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
 #include "request/internal_write.h"
@@ -49,7 +51,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
         self_(self),
         request_(std::move(request)),
         reply_(std::move(reply)),
-        deadline_ns_(owner->local_.clock->MonotonicNs() + request_.timeout_ms * 1'000'000) {}
+        deadline_ns_(owner->local_.clock->MonotonicNs() + request_.timeout_ms * kNsPerMs) {}
 
   void Schedule() {
     if (!owner_.channel_.TryPush(this, request_.priority, scheduler::Affinity::kWorkerOnly))
@@ -102,6 +104,8 @@ void ShardResponder::Job::Run() {
   fresh_ = true;
   // A shard without slots must not fail a query, whatever the state of its index.
   if (owner_.local_.store->state()->owned.empty()) return Finish(Encode(ShardReply()));
+  if (node_.feature_level() < keyspace::kSearchLevel)
+    return Finish(Status(StatusCode::kBusy, "it is not at feature level 2 yet"));
   const std::shared_ptr<Index> index = service_.Find(request_.index);
   if (index == nullptr || index->checksum() != request_.definition)
     return Finish(Status(StatusCode::kNotFound, "it does not have the index's definition yet"));
@@ -141,7 +145,7 @@ Result<std::string> ShardResponder::Job::Read(Index& index, QueryOptions options
 }
 
 void ShardResponder::Job::Delete(const Index& index) {
-  // A definition that this node cannot read has no fields, and its prefixes are not the real ones.
+  // A definition that cannot be read does not say which keys are its documents.
   if (index.schema()->fields.empty()) return Fail(index.state().fault);
   NoteSlots();
   raft::Node& node = node_;  // The job may be gone once the write is proposed.

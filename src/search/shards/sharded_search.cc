@@ -1,17 +1,16 @@
 #include "search/shards/sharded_search.h"
 
-#include <algorithm>
 #include <chrono>
 #include <cstdint>
 #include <string>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
 #include "commands/core/detached.h"
 #include "commands/core/session_view.h"
 #include "search/node/replies.h"
-#include "search/shards/gather.h"
 
 namespace kiwi::search {
 namespace {
@@ -28,13 +27,17 @@ scheduler::Priority PriorityOfClient(const commands::SessionView& session) {
 }  // namespace
 
 struct ShardedSearch::Call {
+  Call(ShardRequest request, int64_t begin_ms, std::shared_ptr<Gather::HeldBytes> held_bytes)
+      : gather(std::move(request), begin_ms, std::move(held_bytes)) {}
+
   Gather gather;
-  commands::DetachedCall::Resume resume = {};  // Set while the call is suspended.
+  commands::DetachedCall::Resume resume;  // Set while the call is suspended.
 };
 
-ShardedSearch::ShardedSearch(const shards::LocalShard& local, commands::ServerView* server,
-                             scheduler::PriorityChannel* channel)
+ShardedSearch::ShardedSearch(const shards::LocalShard& local, shards::ChangeForwarder* forwarder,
+                             commands::ServerView* server, scheduler::PriorityChannel* channel)
     : local_(local),
+      forwarder_(*forwarder),
       responder_(local, server, channel),
       timer_("kiwi-gather", [this] { return AdvanceAll(); }) {
   server->sharded_search = this;
@@ -52,8 +55,7 @@ void ShardedSearch::Stop() {
 void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Request& request) {
   const auto replies =
       Collect(ctx, index,
-              {.timeout_ms = std::min(request.timeout_ms, ShardRequest::kTimeoutMsMax),
-               .args = {ctx.args.begin() + 2, ctx.args.end()}});
+              {.timeout_ms = request.timeout_ms, .args = {ctx.args.begin() + 2, ctx.args.end()}});
   if (!replies) return;
   const Result<Answer> page = MergeAnswers(request, *replies);
   page.ok() ? ReplyAnswer(request, *page, ctx.reply) : ctx.reply.Error(page.status().message());
@@ -87,7 +89,8 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     request.index = index.name();
     request.definition = index.checksum();
     request.priority = PriorityOfClient(*ctx.session);
-    call = std::make_shared<Call>(Call{{std::move(request), ctx.detached->since_ns / 1'000'000}});
+    call =
+        std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
     ctx.detached->state = call;
   }
   if (const std::optional<Status>& outcome = call->gather.outcome()) {

@@ -9,11 +9,13 @@
 #include "base/mutex.h"
 #include "base/scheduler/priority_channel.h"
 #include "cluster/shards/node/local_shard.h"
+#include "cluster/shards/shared/distributor.h"
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "search/language/request.h"
 #include "search/node/background.h"
 #include "search/node/index.h"
+#include "search/shards/gather.h"
 #include "search/shards/messages.h"
 #include "search/shards/responder.h"
 
@@ -23,11 +25,14 @@ namespace kiwi::search {
 class ShardedSearch {
  public:
   // Registers this object in `server`. See ShardResponder for its lifetime.
-  ShardedSearch(const shards::LocalShard& local, commands::ServerView* server,
-                scheduler::PriorityChannel* channel);
+  ShardedSearch(const shards::LocalShard& local, shards::ChangeForwarder* forwarder,
+                commands::ServerView* server, scheduler::PriorityChannel* channel);
 
   // Fails all current and later calls.
   void Stop() KIWI_EXCLUDES(mu_);
+
+  // Blocks for a few seconds at most, until all shards have the definitions that this node has.
+  void AwaitDefinitions() { forwarder_.AwaitDistribution(local_.store->users_version()); }
 
   // These finish the handler of a command, which must have checked the user's permissions. They
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
@@ -49,6 +54,8 @@ class ShardedSearch {
   OnDemandThread::Pause AdvanceAll() KIWI_EXCLUDES(mu_);
 
   const shards::LocalShard local_;
+  shards::ChangeForwarder& forwarder_;
+  const std::shared_ptr<Gather::HeldBytes> held_bytes_ = std::make_shared<Gather::HeldBytes>(0);
   ShardResponder responder_;
   Mutex mu_;  // Also guards each Call.
   std::set<CallRef> suspended_ KIWI_GUARDED_BY(mu_);

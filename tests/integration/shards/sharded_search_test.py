@@ -7,7 +7,8 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY
-from testing.resp import RespError, as_dict, error_of, ok, unanswered
+from testing.ctl import ctl, recover, succeeded
+from testing.resp import RespError, as_dict, error_of, info, ok, unanswered
 from testing.shards import SLOTS, Shards, await_migration, key_slot, migrate_command
 from testing.upgrades import feature_level, restart_with
 from testing.wait import join_all, wait_until
@@ -115,6 +116,44 @@ def test_every_node_answers_like_a_single_server(start_shards, node):
     assert client.command(*ALL)[0] == shards.count_keys() > 0
 
 
+def test_an_index_is_said_to_exist_only_once_all_shards_have_it(start_shards):
+    first, second = start_shards(2).servers
+    creator, rival, lister = (first.client() for _ in range(3))
+    second.pause()
+    creator.send(b"FT.CREATE docs SCHEMA n NUMERIC\r\n")
+    wait_until("shard 1 has the index", lambda: int(info(first, "modules")["search_number_of_indexes"]))
+    rival.send(b"FT.CREATE docs SCHEMA n NUMERIC\r\n")
+    lister.send(b"FT._LIST\r\n")
+    assert unanswered(rival) and unanswered(lister)
+    second.resume()
+    assert error_of(rival.read()) == "Index already exists" and lister.read() == [b"docs"]
+    assert second.command(*ALL) == [0]
+
+
+@pytest.mark.parametrize("restored", [("--shard", 1), ("--shard", 2), ()], ids=["shard 1", "shard 2", "all"])
+def test_a_restore_leaves_all_shards_with_the_newest_definitions(start_shards, tmp_path, restored):
+    shards = start_filled(start_shards, 20)
+    first = shards.leader(0)
+    succeeded(ctl("backup", tmp_path / "backup", node=first))
+    ok(first.command("FT.DROPINDEX", "docs"))
+    ok(first.command("FT.CREATE", "new", "SCHEMA", "n", "NUMERIC"))
+    recover(shards.servers, *restored, "--from", tmp_path / "backup", "--generation", 1)
+    shards.await_agreement()
+    for server in shards.servers:
+        assert server.command("FT._LIST") == [b"new"]
+        assert server.command("FT.SEARCH", "new", "*", "LIMIT", 0, 0) == [20]
+
+
+@pytest.mark.slow
+def test_another_layout_gets_the_indexes_of_a_backup(start_shards, tmp_path):
+    succeeded(ctl("backup", tmp_path / "backup", node=start_filled(start_shards, 20).leader(0)))
+    copy = start_shards(3)
+    ok(copy.leader(0).command("FT.CREATE", "docs", "SCHEMA", "other", "TAG"))
+    recover(copy.servers[:1], "--from", tmp_path / "backup")
+    copy.await_agreement()
+    assert [server.command(*ALL) for server in copy.servers] == [all_of(20)] * 3
+
+
 def test_permissions_hold_on_all_shards(start_shards):
     shards = start_filled(start_shards, 20)
     server = shards.leader(1)
@@ -211,7 +250,8 @@ def test_queries_outlast_the_loss_of_a_leader(start_shards, fault):
         shards.await_agreement()
 
 
-def test_a_shard_gets_the_indexes_after_its_upgrade(start_shards, pytestconfig):
+@pytest.mark.parametrize("early", [0, 1], ids=["shard 1 first", "shard 2 first"])
+def test_a_shard_gets_the_indexes_after_its_upgrade(start_shards, pytestconfig, early):
     """`make test-upgrade` passes version 0.9 as --older-server. Otherwise this build is held at feature level 1."""
     shards = start_shards(2, args={HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())
     first, second = shards.servers
@@ -223,10 +263,17 @@ def test_a_shard_gets_the_indexes_after_its_upgrade(start_shards, pytestconfig):
         wait_until("the level rises", lambda: feature_level(server) == 2)
         shards.await_agreement()
 
-    upgrade(first)
-    ok(first.command(*CREATE))
+    upgrade(shards.servers[early])
+    if early == 0:
+        ok(first.command(*CREATE))
+        error = error_of(first.command(*ALL[:-1], 100))
+        assert "shard 2" in error and ("feature level 2" in error or "upgrade it" in error)
+    else:
+        assert error_of(second.command(*CREATE)).startswith("ERR nothing was changed")
     ok(first.command("ACL", "SETUSER", "later"))
     assert b"later" in second.command("ACL", "USERS")
-    assert "shard 2" in error_of(first.command(*ALL[:-1], 100))
-    upgrade(second)
+    upgrade(shards.servers[1 - early])
+    if early == 1:
+        ok(second.command(*CREATE))
+    wait_until("shard 2 has the index", lambda: second.command("FT._LIST") == [b"docs"])
     assert first.command(*ALL) == second.command(*ALL) == all_of(20)

@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "base/fields.h"
 #include "base/log.h"
+#include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "commands/shared_state.h"
 #include "keyspace/feature_level.h"
@@ -72,7 +73,8 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
     return FailedChange(fmt::format("ERR nothing was changed: {}", applied.status().message()));
   }
   if (applied->reply.starts_with('-')) {
-    // A client that is told that an index or a library exists may use it at once.
+    // A client that is told that an index or a library exists may use it at once, on any node.
+    AwaitDistribution(applied->version);
     AwaitOwnNode(applied->version);
     return {.reply = applied->reply, .incomplete = {}};
   }
@@ -89,6 +91,12 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
               "ERR the change is stored and will reach all shards, but is not yet "
               "confirmed by " +
               lacking};
+}
+
+void ChangeForwarder::AwaitDistribution(uint64_t version) {
+  if (version <= awaited_version_) return;
+  AwaitShards(version);
+  awaited_version_ = version;
 }
 
 Status ChangeForwarder::AwaitFirstShard() {
@@ -171,6 +179,12 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   if (!change.ok() || !commands::IsSharedChange(change->args))
     return reply(Status(StatusCode::kInvalidArgument, "the first shard knows no such change"));
   if (!local_.serves()) return reply(local_.CheckServes());
+  if (const uint64_t level =
+          commands::CommandTable::Get().FindByName(change->args[0])->spec->feature_level;
+      level > local_.node->feature_level()) {
+    return reply(Status(StatusCode::kInvalidArgument,
+                        fmt::format("shard 1 is not at feature level {} yet", level)));
+  }
   bool too_large = request.size() > kSmallChangeBytes;
   {
     MutexLock lock(mu_);
@@ -178,7 +192,7 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   }
   if (too_large) {
     return reply(Status(StatusCode::kInvalidArgument,
-                        "the users and functions of a sharded cluster may take at most 32 MB"));
+                        "with shards, users, functions and indexes may take at most 32 MB"));
   }
   request::InternalWrite::ProposeForUser(
       *local_.node, change->args, change->user, change->user_digest,

@@ -1,7 +1,8 @@
-// Keeps the ACL users, functions and settings (the shared state) identical on all shards
-// (README.md).
+// Keeps the ACL users, functions, settings and definitions of search indexes (the shared state)
+// identical on all shards (README.md).
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <optional>
@@ -24,6 +25,9 @@ class ChangeForwarder final : public commands::SharedView {
 
   bool active() const override { return local_.keyspace->slots().sharded(); }
   commands::SharedOutcome Change(const commands::SharedChange& change) override;
+  // Waits a few seconds at most until all shards have this version of the shared state. Later calls
+  // for the same version return at once, even if a shard was down.
+  void AwaitDistribution(uint64_t version);
 
  private:
   Status AwaitFirstShard();
@@ -34,6 +38,7 @@ class ChangeForwarder final : public commands::SharedView {
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
 
   const LocalShard local_;
+  std::atomic<uint64_t> awaited_version_{0};
 };
 
 // On the leader of shard 1, logs changes to the shared state, and sends copies of that state to all
@@ -57,8 +62,7 @@ class Distributor {
     bool failing = false;  // True once a warning about failing calls has been logged.
   };
 
-  // The users, functions and settings of shard 1, encoded as the request that is sent to the other
-  // shards.
+  // The shared state of shard 1, encoded as the request that is sent to the other shards.
   struct Snapshot {
     uint64_t version = 0;
     std::string request;
