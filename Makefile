@@ -261,11 +261,14 @@ status-page: test-deps programs ## watch a fault and a leader change in Chromium
 	@deps/install.sh browser
 	@$(SOAK) tests/monitoring/status_page_test.py
 
+# LangGraph needs a Node.js that can require() an ES module, which is 20.19, 22.12 or later.
 clients: npm test-deps programs ## run BullMQ, Sidekiq, LangGraph and others through failovers (needs micromamba; ROUNDS=2 ARGS="-k bullmq")
 	@deps/install.sh clients
 	@deps/go_redis.sh
 	@test -x .cache/redisvl/bin/python || micromamba create -q -y -p "$(CURDIR)/.cache/redisvl" -c conda-forge redisvl=0.16.0
-	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
+	@node -e 'process.exit(process.features.require_module ? 0 : 1)' || test -x .cache/nodejs/bin/node || \
+	  micromamba create -q -y -p "$(CURDIR)/.cache/nodejs" -c conda-forge nodejs=22
+	@PATH="$(CURDIR)/.cache/nodejs/bin:$$PATH" $(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
 fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_EACH=60 ONLY=script_fuzz)
 	@$(NINJA) build-fuzz $(or $(ONLY),fuzzers)

@@ -322,6 +322,16 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
         assert not any([script.finish() for script in scripts])
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("name", ["redisvl", "langchain", "redis-om"])
+def test_a_program_searches_all_shards(start_shards, node_modules, name):
+    shards = start_shards(3)
+    program = Program(PROGRAMS[name].script, PROGRAMS[name].library, "cluster")
+    with Script(program, node_modules, [shards.leader(1).port]) as script:
+        script.work()
+        assert not script.finish()
+
+
 each_cluster_client = pytest.mark.parametrize("script, library", [
     ("redis_py.py", "redis"), ("writers.js", "ioredis"), ("writers.js", "redis"), ("writers.js", "glide"),
     ("go_redis.go", "go-redis")])

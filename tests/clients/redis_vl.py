@@ -43,6 +43,8 @@ class Application(redis_py.Writer):
 
     def __init__(self, mode, ports):
         super().__init__(mode, ports)
+        if mode == "cluster":  # redis-py 7.1 finds no node for this command, and fails without sending it.
+            self.master.command_flags["FT._LIST"] = self.master.DEFAULT_NODE
         self.indexes = []
         for storage in ("hash", "json"):
             schema = {"index": {"name": storage, "prefix": storage, "storage_type": storage}, "fields": FIELDS}

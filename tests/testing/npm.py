@@ -13,7 +13,8 @@ def install_client_packages():
     folder = paths.build_dir / "clients"
     folder.mkdir(exist_ok=True)
     stamp = folder / "node_modules" / ".installed"
-    wanted = (CLIENTS / "package-lock.json").read_text()
+    # npm leaves out optional packages that do not support the running Node.js.
+    wanted = subprocess.check_output(["node", "--version"], text=True) + (CLIENTS / "package-lock.json").read_text()
     with open(folder / "install.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # Each xdist worker calls this function.
         if not stamp.is_file() or stamp.read_text() != wanted:
