@@ -181,14 +181,14 @@ ShardResponder::ShardResponder(const shards::LocalShard& local, const commands::
                                scheduler::PriorityChannel* channel)
     : local_(local), server_(*server), channel_(*channel) {
   local_.bus->HandleOnLeader(shards::Method::kSearch,
-                             [this](const std::string& bytes, shards::Bus::Reply reply) {
-                               OnRequest(bytes, std::move(reply));
+                             [this](const std::string& bytes, const shards::Bus::Reply& reply) {
+                               OnRequest(bytes, reply);
                              });
 }
 
 ShardResponder::~ShardResponder() = default;
 
-void ShardResponder::OnRequest(const std::string& bytes, shards::Bus::Reply reply) {
+void ShardResponder::OnRequest(const std::string& bytes, const shards::Bus::Reply& reply) {
   Result<ShardRequest> request = shards::DecodeMessage<ShardRequest>(bytes);
   if (!request.ok()) return reply(request.status());
   Job* job = nullptr;

@@ -27,7 +27,7 @@ class ShardResponder {
   class Job;
   using Jobs = std::list<std::unique_ptr<Job>>;
 
-  void OnRequest(const std::string& bytes, shards::Bus::Reply reply) KIWI_EXCLUDES(mu_);
+  void OnRequest(const std::string& bytes, const shards::Bus::Reply& reply) KIWI_EXCLUDES(mu_);
   void Remove(Jobs::iterator job) KIWI_EXCLUDES(mu_);
 
   const shards::LocalShard local_;
