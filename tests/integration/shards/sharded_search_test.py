@@ -117,17 +117,19 @@ def test_every_node_answers_like_a_single_server(start_shards, node):
 
 
 def test_an_index_is_said_to_exist_only_once_all_shards_have_it(start_shards):
-    first, second = start_shards(2).servers
-    creator, rival, lister = (first.client() for _ in range(3))
-    second.pause()
-    creator.send(b"FT.CREATE docs SCHEMA n NUMERIC\r\n")
-    wait_until("shard 1 has the index", lambda: int(info(first, "modules")["search_number_of_indexes"]))
-    rival.send(b"FT.CREATE docs SCHEMA n NUMERIC\r\n")
-    lister.send(b"FT._LIST\r\n")
-    assert unanswered(rival) and unanswered(lister)
-    second.resume()
-    assert error_of(rival.read()) == "Index already exists" and lister.read() == [b"docs"]
-    assert second.command(*ALL) == [0]
+    first, second, third = start_shards(3, balanced=False).servers
+    creator, rival = third.client(), first.client()
+    for count, (question, answer) in enumerate([(b"FT._LIST", [b"i1"]),
+                                                (b"FT.CREATE i2 SCHEMA n TAG", "Index already exists")], 1):
+        second.pause()
+        creator.send(b"FT.CREATE i%d SCHEMA n TAG\r\n" % count)
+        wait_until("shard 1 has the index", lambda: int(info(first, "modules")["search_number_of_indexes"]) == count)
+        rival.send(question + b"\r\n")
+        assert unanswered(rival)
+        second.resume()
+        assert rival.read() == answer
+        assert second.command("FT.SEARCH", f"i{count}", "*") == [0]
+        creator.read()
 
 
 @pytest.mark.parametrize("restored", [("--shard", 1), ("--shard", 2), ()], ids=["shard 1", "shard 2", "all"])
