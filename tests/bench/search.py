@@ -94,7 +94,7 @@ def filters(turn):
     starts = [chance.randrange(max(1, turn.size - MATCHES)) for _ in range(QUERIES)]
     by_tag = [(f"@category:{{c{start % categories}}}",) for start in starts]
     by_range = [(f"@price:[{start} {start + MATCHES}]",) for start in starts]
-    by_both = [(f"{tag} @price:[0 {turn.size // 20}]", "SORTBY", "price", "DESC") for tag, in by_tag]
+    by_both = [(f"{tag} @price:[0 {turn.size // 20}]", "SORTBY", "price") for tag, in by_tag]
     figures = [loaded, *map(turn.search, (tags, ranges, both), (by_tag, by_range, by_both)), turn.run(alone)]
     background = replace(turn.with_file(tags, ()), seconds=beside.seconds)
     with concurrent.futures.ThreadPoolExecutor() as pool:
