@@ -314,7 +314,10 @@ Result<Statistics> GatherStatistics(const Request& request, std::span<const Segm
 }
 
 Matches::Matches(Bitmap docs, size_t count, std::vector<Hit> hits)
-    : docs_(std::move(docs)), count_(count), hits_(std::move(hits)) {}
+    : docs_(std::move(docs)), count_(count), hits_(std::move(hits)) {
+  ranking_.reserve(hits_.size());
+  for (uint32_t i = 0; i < hits_.size(); ++i) ranking_.push_back({hits_[i].doc, i});
+}
 
 void Matches::Mask(DocId doc) {
   if (!docs_.Has(doc)) return;
@@ -322,10 +325,9 @@ void Matches::Mask(DocId doc) {
   --count_;
 }
 
-bool Matches::HasBest(size_t n) const {
-  const auto left =
-      std::ranges::count_if(hits_, [&](const Hit& hit) { return docs_.Has(hit.doc); });
-  return static_cast<size_t>(left) >= std::min(n, count_);
+bool Matches::HasBest(size_t n) {
+  std::erase_if(ranking_, [this](Rank rank) { return !docs_.Has(rank.doc); });
+  return ranking_.size() >= std::min(n, count_);
 }
 
 std::vector<Hit> Matches::Best(size_t n) const {

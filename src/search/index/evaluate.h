@@ -42,16 +42,26 @@ class Matches {
   void Mask(DocId doc);
   size_t count() const { return count_; }
 
-  // Returns true if Best(n) has the best n matches, or all. Otherwise too many hits were masked:
-  // evaluate again, with a greater depth or more dead documents.
-  bool HasBest(size_t n) const;
+  // Removes the masked hits from the ranking, and returns true if it has the best n matches, or
+  // all. Otherwise evaluate again, with a greater depth or more dead documents.
+  bool HasBest(size_t n);
+  // These access the ranking, best first. After Mask, call HasBest before them.
+  size_t ranked() const { return ranking_.size(); }
+  const Hit& hit(size_t rank) const { return hits_[ranking_[rank].position]; }
   // Returns up to `n` hits that are not masked, best first.
   std::vector<Hit> Best(size_t n) const;
 
  private:
+  // Far smaller than a Hit, so that HasBest is fast enough to run under locks.
+  struct Rank {
+    DocId doc;
+    uint32_t position;  // In hits_.
+  };
+
   Bitmap docs_;
   size_t count_;
   std::vector<Hit> hits_;
+  std::vector<Rank> ranking_;
 };
 
 // Finds all live matches, and ranks the best `depth` of them. Fails only if it is stopped.

@@ -11,6 +11,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <unordered_map>
 #include <unordered_set>
 #include <utility>
 
@@ -40,13 +41,38 @@ constexpr size_t kAnswerBytesMax = size_t{512} << 20;
 // How long step 3 may evaluate new segments. The time doubles with each attempt, so that a slow
 // query ends even if segments keep coming.
 constexpr int64_t kLockedNsMin = 1'000'000;
-constexpr int64_t kLockedNsMax = 64'000'000;
+constexpr int64_t kLockedNsMax = 16'000'000;
 
 int64_t QueryClockNs() { return SystemClock().MonotonicNs(); }
 
 Status AnswerTooLarge() {
   return {StatusCode::kInvalidArgument,
           "ERR the documents exceed 512 MB; lower LIMIT, or use RETURN or NOCONTENT"};
+}
+
+// Advances `ranks` past the next `count` hits of the merged rankings, in logarithmic time. Each
+// round looks `step` hits ahead in every ranking. The best of those hits has fewer than `step`
+// before it in each ranking, so it is among the next `count`.
+void SkipHits(const Request& request, std::span<const Matches* const> rankings, size_t count,
+              std::vector<size_t>& ranks) {
+  while (count > 0 && !rankings.empty()) {
+    const size_t step = std::max<size_t>(1, count / rankings.size());
+    const Hit* best = nullptr;
+    size_t chosen = 0;
+    size_t taken = 0;
+    for (size_t i = 0; i < rankings.size(); ++i) {
+      const size_t ahead = std::min(step, rankings[i]->ranked() - ranks[i]);
+      if (ahead == 0) continue;
+      const Hit& hit = rankings[i]->hit(ranks[i] + ahead - 1);
+      if (best != nullptr && !RanksBefore(request, hit, *best)) continue;
+      best = &hit;
+      chosen = i;
+      taken = ahead;
+    }
+    if (best == nullptr) return;
+    ranks[chosen] += taken;
+    count -= taken;
+  }
 }
 
 // The fields of a hash that a query returns. Unset for all.
@@ -122,6 +148,12 @@ class LocalQuery {
   }
 
   Result<Answer> Run() {
+    // A shard would have to copy all documents before the page, while it holds up writes.
+    if (options_.for_merging && !request_.no_content && request_.offset > kResultsMax) {
+      return Status(StatusCode::kInvalidArgument,
+                    fmt::format("OFFSET exceeds maximum of {} with shards, except with NOCONTENT",
+                                kResultsMax));
+    }
     const bool scored = request_.query.scored_clauses != 0;
     KIWI_RETURN_IF_ERROR(Locked([&](const Db& db) {
       const Status observed = Observe(db);
@@ -133,9 +165,11 @@ class LocalQuery {
     for (int64_t locked_ns = kLockedNsMin; !at_moment;
          locked_ns = std::min(2 * locked_ns, kLockedNsMax)) {
       KIWI_RETURN_IF_ERROR(EvaluateView(stop_));
+      outdated_.clear();
       KIWI_RETURN_IF_ERROR(
           Locked([&](const Db& db) { return TakeMoment(db, locked_ns, &at_moment); }));
     }
+    for (const Part& part : view_) Collect(evaluated_.at(part.segment.get()).matches);
     KIWI_RETURN_IF_ERROR(EvaluateChanged());
     return MakeAnswer();
   }
@@ -294,6 +328,7 @@ class LocalQuery {
     for (const Part& part : view_) {
       if (const auto known = evaluated_.find(part.segment.get()); known != evaluated_.end()) {
         if (Mask(part, &known->second)) continue;
+        outdated_.push_back(std::move(known->second.matches));
         evaluated_.erase(known);
         margin_ = std::min(std::max<size_t>(4 * margin_, 16), 4 * kChangedKeysMax);
       }
@@ -324,7 +359,7 @@ class LocalQuery {
     return known->matches.HasBest(request_.depth());
   }
 
-  // Fills `documents_`, in the order of their keys.
+  // Fills `documents_`.
   Status CopyChanged(const Db& db) {
     documents_.clear();
     size_t bytes = 0;
@@ -344,35 +379,42 @@ class LocalQuery {
     return {};
   }
 
-  // Ranks the hits of the view, and keeps every document that may end up on the page. The changed
-  // documents come first in `held_`.
+  // Keeps every document that may end up on the page. Copies no hit, because a deep page can have a
+  // million of them before it.
   Status HoldDocuments(const Db& db) {
-    for (const Part& part : view_) {
-      const Matches& matches = evaluated_.at(part.segment.get()).matches;
-      matches_ += matches.count();
-      std::ranges::move(matches.Best(request_.depth()), std::back_inserter(hits_));
-    }
-    KeepBest(request_, request_.depth(), &hits_);
     if (request_.no_content || request_.depth() == 0) return {};
-
     size_t bytes = 0;
     const auto hold = [&](std::string_view key) {
       const Object* const object = db.FindNoTouch(key);
       if (object == nullptr || !IsCovered(schema_, *object) || bytes > kAnswerBytesMax)
-        return void(held_.emplace_back());
+        return void(held_.try_emplace(key));
       const bool by_cursor = options_.held == nullptr && object->has_body() &&
                              bytes + object->memory_bytes() > kMaxBytesAtOnce;
-      bytes += held_.emplace_back(db, *object, &wanted_, by_cursor).copied_bytes();
+      bytes +=
+          held_.try_emplace(key, db, *object, &wanted_, by_cursor).first->second.copied_bytes();
     };
     for (const Document& document : documents_) hold(document.key);
+
+    std::vector<const Matches*> rankings;
+    rankings.reserve(view_.size());
+    for (const Part& part : view_) rankings.push_back(&evaluated_.at(part.segment.get()).matches);
     // Each changed document can move a hit down by one rank.
     const bool skips = request_.keeps_order() && !options_.for_merging;
-    const size_t first = skips ? request_.offset - std::min(request_.offset, documents_.size()) : 0;
-    for (size_t i = first; i < hits_.size(); ++i) {
-      hits_[i].origin = held_.size();
-      hold(hits_[i].key);
+    const size_t offset = skips ? std::min(request_.offset, request_.depth()) : 0;
+    const size_t first = offset - std::min(offset, documents_.size());
+    std::vector<size_t> begin(rankings.size());
+    SkipHits(request_, rankings, first, begin);
+    std::vector<size_t> end = begin;
+    SkipHits(request_, rankings, request_.depth() - first, end);
+    for (size_t i = 0; i < rankings.size(); ++i) {
+      for (size_t rank = begin[i]; rank < end[i]; ++rank) hold(rankings[i]->hit(rank).key);
     }
     return bytes > kAnswerBytesMax ? AnswerTooLarge() : Status();
+  }
+
+  void Collect(const Matches& matches) {
+    matches_ += matches.count();
+    std::ranges::move(matches.Best(request_.depth()), std::back_inserter(hits_));
   }
 
   Status EvaluateChanged() {
@@ -380,11 +422,7 @@ class LocalQuery {
     KIWI_ASSIGN_OR_RETURN(const auto segment, Segment::Build(schema_, documents_, stop_));
     KIWI_ASSIGN_OR_RETURN(const Matches matches, Evaluate(request_, {.segment = segment.get()},
                                                           statistics_, request_.depth(), stop_));
-    matches_ += matches.count();
-    for (Hit& hit : matches.Best(request_.depth())) {
-      hit.origin = hit.doc;  // A segment numbers its documents in the order of their keys.
-      hits_.push_back(std::move(hit));
-    }
+    Collect(matches);
     return {};
   }
 
@@ -402,7 +440,7 @@ class LocalQuery {
 
     size_t bytes = 0;
     for (Hit& hit : answer.hits) {
-      KIWI_ASSIGN_OR_RETURN(Content content, held_[hit.origin].TakeContent(request_, hit, stop_));
+      KIWI_ASSIGN_OR_RETURN(Content content, held_.at(hit.key).TakeContent(request_, hit, stop_));
       const size_t before = bytes;
       for (const auto& field : content)
         bytes += sizeof(field) + field.first.size() + field.second.size();
@@ -432,10 +470,12 @@ class LocalQuery {
   Statistics statistics_;
   size_t margin_ = 0;  // How many further hits are ranked, in case that some will be masked.
   std::map<const Segment*, Evaluated> evaluated_;
+  std::vector<Matches> outdated_;  // Freeing these can take too long for step 3.
 
   // As of the query's moment.
   std::vector<Document> documents_;  // The changed ones.
-  std::deque<HeldDocument> held_;    // Indexed by Hit::origin.
+  // The keys point into documents_ and evaluated_.
+  std::unordered_map<std::string_view, HeldDocument> held_;
   std::vector<Hit> hits_;
   size_t matches_ = 0;
 };

@@ -5,7 +5,7 @@
 // 3. Lock all stripes again. This is the query's moment. Mask the entries that have become stale,
 //    and copy the changed documents and those that may be on the page. If the view has new
 //    segments that take long to evaluate, go back to step 2.
-// 4. Without a lock, index and evaluate the changed documents, and merge their hits with the rest.
+// 4. Without a lock, index and evaluate the changed documents, and rank all hits together.
 //
 // Inside a transaction or a script, the thread holds all stripes throughout.
 #pragma once

@@ -162,6 +162,26 @@ def test_pages_and_scores_do_not_depend_on_the_indexer(client):
     assert queued == client.pipeline(queries) and queued[0][0] == 44
 
 
+def test_deep_pages_have_their_documents(client, chance):
+    def write(keys):
+        for key in keys:
+            numbers[key] = chance.randrange(500)
+        client.pipeline([("HSET", key, "n", numbers[key]) for key in keys])
+
+    numbers = {}
+    ok(client.command(*CREATE))
+    for documents in (900, 200, 40, 8):  # These are too unequal to be merged at once.
+        write([b"d:%d" % (len(numbers) + i) for i in range(documents)])
+        settle(client)
+    stall(client)
+    for changed in (0, 30):
+        write(chance.sample(sorted(numbers), changed))
+        ranked = sorted(numbers, key=lambda key: (numbers[key], key))
+        for offset in (0, 1, 29, 31, 500, 777, len(ranked) - 3, len(ranked), 990_000):
+            page = [part for key in ranked[offset:offset + 7] for part in (key, [b"n", b"%d" % numbers[key]])]
+            assert client.command("FT.SEARCH", "i", "*", "SORTBY", "n", "LIMIT", offset, 7) == [len(ranked), *page]
+
+
 def test_large_documents_are_returned_whole(client):
     large = b"v" * (3 << 20)
     client.pipeline([CREATE, ("HSET", "d:1", "t", "a", "large", large), ("HSET", "d:2", "t", "a", "large", large),
