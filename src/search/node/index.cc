@@ -151,6 +151,15 @@ void Index::ResumeAll() {
   for (const std::function<void()>& resume : all) resume();
 }
 
+void Index::Urge(int64_t until_ns) {
+  urged_ = true;
+  backlog_.urgent_until_ns = std::min(until_ns, SystemClock().MonotonicNs() + kUrgeNsMax);
+}
+
+void Index::EndUrge() {
+  if (urged_ && urged_.exchange(false)) backlog_.urgent_until_ns = 0;
+}
+
 Index::Work Index::TakeWork(size_t keys_max) {
   MutexLock lock(mu_);
   Work work{.epoch = epoch_, .scan = scan_};

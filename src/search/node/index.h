@@ -57,6 +57,8 @@ struct Part {
 // No key is live in two parts.
 using View = std::vector<Part>;
 
+inline constexpr int64_t kUrgeNsMax = 1'000'000'000;
+
 // The queued keys of all indexes. A key that two indexes cover counts twice.
 struct Backlog {
   uint64_t keys() const {
@@ -64,9 +66,10 @@ struct Backlog {
     return queued - done;
   }
 
-  std::atomic<uint64_t> queued{0};    // Since the start.
-  std::atomic<uint64_t> finished{0};  // Since the start, whether indexed or discarded.
-  std::atomic<uint64_t> bytes{0};     // The memory of the queues.
+  std::atomic<uint64_t> queued{0};          // Since the start.
+  std::atomic<uint64_t> finished{0};        // Since the start, whether indexed or discarded.
+  std::atomic<uint64_t> bytes{0};           // The memory of the queues.
+  std::atomic<int64_t> urgent_until_ns{0};  // See Index::Urge.
 };
 
 // How far a build has scanned the keys: all slots below `slot`, and that slot up to `cursor`.
@@ -146,6 +149,11 @@ class Index {
   // ResumeAll. It runs on any thread, perhaps before Await returns, and must not block.
   void Await(uint64_t version, std::function<void()> resume) KIWI_EXCLUDES(mu_);
   void ResumeAll() KIWI_EXCLUDES(mu_);
+  // Makes the applier give way to the indexer however few keys are queued, until EndUrge or the
+  // monotonic time `until_ns`. The effect lasts kUrgeNsMax at most, so a waiting query must repeat
+  // it.
+  void Urge(int64_t until_ns);
+  void EndUrge();
 
   // --- for the indexer ---
   // Takes up to `keys_max` queued keys. They stay visible to queries until Publish.
@@ -215,6 +223,8 @@ class Index {
   std::atomic<uint64_t> epoch_{0};
   std::atomic<size_t> bytes_{0};
   std::atomic<int64_t> published_ns_{0};
+
+  std::atomic<bool> urged_{false};
 };
 
 }  // namespace kiwi::search

@@ -36,6 +36,11 @@ constexpr uint64_t kBacklogKeysMax = 256;
 constexpr nanoseconds kGiveWayTimeMax = milliseconds(100);
 constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 
+bool IsUrgent(const Backlog& backlog) {
+  const int64_t until_ns = backlog.urgent_until_ns;
+  return until_ns != 0 && SystemClock().MonotonicNs() < until_ns;
+}
+
 }  // namespace
 
 // The documents that the indexer copies out of the keyspace for one segment.
@@ -126,7 +131,10 @@ void Indexer::Queue(uint16_t slot, std::string_view key) {
   if (keys <= added || (keys >= kEagerKeys && keys - added < kEagerKeys)) Wake();
 }
 
-bool Indexer::FallsBehind() const { return catalog_.backlog().keys() > kBacklogKeysMax; }
+bool Indexer::FallsBehind() const {
+  const uint64_t keys = catalog_.backlog().keys();
+  return keys > kBacklogKeysMax || (keys != 0 && IsUrgent(catalog_.backlog()));
+}
 
 void Indexer::GiveWay() {
   const Backlog& backlog = catalog_.backlog();
@@ -137,9 +145,11 @@ void Indexer::GiveWay() {
   if (added == 0 || finished == stuck_finished_) return;
   const int64_t begin_ns = SystemClock().MonotonicNs();
   int64_t now_ns = begin_ns;
+  // A batch of large documents can take longer than the usual wait.
+  const nanoseconds time_max = IsUrgent(backlog) ? nanoseconds(kUrgeNsMax) : kGiveWayTimeMax;
   MutexLock lock(mu_);
   while (FallsBehind() && backlog.finished - finished < 2 * added) {
-    const nanoseconds left = kGiveWayTimeMax - nanoseconds(now_ns - begin_ns);
+    const nanoseconds left = time_max - nanoseconds(now_ns - begin_ns);
     if (left.count() <= 0) {
       stuck_finished_ = backlog.finished;
       break;
@@ -158,7 +168,8 @@ OnDemandThread::Pause Indexer::Round() {
   if (fault::g_stalled_indexer) return kCollectTime;
   const Backlog& backlog = catalog_.backlog();
   const int64_t now_ns = SystemClock().MonotonicNs();
-  if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys)
+  if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys &&
+      !IsUrgent(backlog))
     return nanoseconds(next_round_ns_ - now_ns);
 
   out_of_memory_ = false;

@@ -33,10 +33,11 @@ namespace {
 using keyspace::Db;
 using keyspace::Object;
 
-// A query indexes at most this much itself. Otherwise it waits for the indexer.
+// A query indexes at most this much itself. Otherwise it waits for the indexer. Any single document
+// must fit, or else a client that keeps rewriting it would starve the queries.
 constexpr size_t kChangedKeysMax = 4096;
-constexpr size_t kChangedBytesMax = size_t{64} << 20;
-constexpr int64_t kChangedNsMax = 100'000'000;  // For copying, which holds up all writes.
+constexpr size_t kChangedBytesMax = kIndexedBytesMax + (size_t{1} << 20);
+constexpr int64_t kChangedNsMax = 10'000'000;  // For copying, which holds up all writes.
 constexpr size_t kAnswerBytesMax = size_t{512} << 20;
 // How long step 3 may evaluate new segments. The time doubles with each attempt, so that a slow
 // query ends even if segments keep coming.
@@ -199,6 +200,7 @@ class LocalQuery {
     *taken = EvaluateView(brief).ok();
     if (!*taken) return {};
     KIWI_RETURN_IF_ERROR(CopyChanged(db));
+    index_.EndUrge();
     return HoldDocuments(db);
   }
 
@@ -208,6 +210,12 @@ class LocalQuery {
             info.building() ? fmt::format("LOADING the index {} is being built, and {} % are done",
                                           index_.name(), info.scanned_slots * 100 / kSlotCount)
                             : "LOADING the index " + index_.name() + " lacks too many changes"};
+  }
+
+  // The usual backpressure counts keys, so it lets a backlog of a few large documents persist.
+  Status TooMuchChanged() {
+    if (options_.held == nullptr) index_.Urge(options_.deadline_ns);
+    return Lags();
   }
 
   // Finds the view, and the keys for which it cannot answer.
@@ -365,7 +373,7 @@ class LocalQuery {
     size_t bytes = 0;
     const int64_t end_ns = QueryClockNs() + kChangedNsMax;
     for (const std::string& key : changed_) {
-      if (options_.held == nullptr && QueryClockNs() > end_ns) return Lags();
+      if (options_.held == nullptr && QueryClockNs() > end_ns) return TooMuchChanged();
       const Object* const object = db.FindNoTouch(key);
       if (object == nullptr || !IsCovered(schema_, *object) || unserved_[object->Slot()]) continue;
       db.NoteAllFields(*object);
@@ -373,7 +381,7 @@ class LocalQuery {
       if (!stop_.Spend(object->memory_bytes())) return stop_.status();
       if (!document.ok()) continue;
       bytes += document->memory_bytes();
-      if (bytes > kChangedBytesMax) return Lags();
+      if (bytes > kChangedBytesMax) return TooMuchChanged();
       documents_.push_back(std::move(*document));
     }
     return {};

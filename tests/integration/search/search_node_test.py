@@ -379,6 +379,31 @@ def test_a_stuck_indexer_delays_writes_once_and_never_gives_a_partial_answer(cli
     assert count(client) == MANY
 
 
+def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, client):
+    def rewrite(writer):
+        list(map(ok, writer.pipeline([("COPY", "large", f"d:{i}", "REPLACE") for i in range(40)])))
+
+    def keep_rewriting():
+        with node.client() as writer:
+            while not done.is_set():
+                rewrite(writer)
+
+    client.pipeline([CREATE, ("HSET", "large", "t", "a" * (1 << 20))])
+    settle(client)
+    stall(client)
+    rewrite(client)
+    assert "lacks too many changes" in error_of(client.command("FT.SEARCH", "i", "*", "TIMEOUT", 300))
+    done, writers = threading.Event(), [threading.Thread(target=keep_rewriting) for _ in range(2)]
+    for thread in writers:
+        thread.start()
+    try:
+        client.command("FAULT.CLEAR")
+        assert client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 20000) == [40]
+    finally:
+        done.set()
+        join_all(writers)
+
+
 @pytest.mark.slow
 def test_an_index_whose_queue_overflows_is_built_again(client):
     ok(client.command(*CREATE))
