@@ -168,6 +168,7 @@ Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& obje
                               int64_t now_ms) {
   if (object.key().size() > kIndexedBytesMax) return Refusal("The key is too long to be indexed");
   Document document{std::string(object.key()), object.Slot(), DueMs(object, now_ms), {}};
+  document.outlives_due = document.due_ms != object.ends_at_ms();
   ValueCopier copier(schema, &document.values, kIndexedBytesMax - document.key.size());
   KIWI_RETURN_IF_ERROR(schema.on_json ? copier.CopyJson(keyspace::JsonOf(object))
                                       : copier.CopyHash(object, now_ms));

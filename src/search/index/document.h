@@ -26,7 +26,8 @@ struct Document {
   uint16_t slot = 0;
   // The time from which this copy is out of date, because the key or one of its fields expires.
   int64_t due_ms = keyspace::kNoExpiry;
-  std::string values;  // Encoded.
+  std::string values;         // Encoded.
+  bool outlives_due = false;  // Only some fields of a hash expire at due_ms.
 };
 
 // Returns true if the object has the type and a prefix of the index.

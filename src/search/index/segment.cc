@@ -511,7 +511,8 @@ Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
     sorted[doc]->ForEachValue(
         [&](size_t field, std::string_view value) { words += builders[field].Add(doc, value); });
     KIWI_RETURN_IF_ERROR(stop.status());
-    segment.AddDocument(sorted[doc]->key, sorted[doc]->slot, sorted[doc]->due_ms, words);
+    segment.AddDocument(sorted[doc]->key, sorted[doc]->slot, sorted[doc]->due_ms,
+                        sorted[doc]->outlives_due, words);
   }
   for (FieldBuilder& builder : builders) {
     segment.fields_.push_back(std::move(builder).Build());
@@ -537,7 +538,8 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
       const Segment& old = *parts[part].segment;
       new_docs[part][doc] = static_cast<DocId>(origins.size());
       origins.push_back({part, doc});
-      segment.AddDocument(key, old.slot(doc), old.due_ms(doc), old.words(doc));
+      segment.AddDocument(key, old.slot(doc), old.due_ms(doc), old.outlives_due(doc),
+                          old.words(doc));
     }
   });
   for (size_t i = 0; i < schema.fields.size(); ++i) {
@@ -552,11 +554,13 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
   return std::move(segment).Finish(schema, stop);
 }
 
-void Segment::AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, uint32_t words) {
+void Segment::AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, bool outlives_due,
+                          uint32_t words) {
   if (due_ms != keyspace::kNoExpiry) due_order_.push_back(static_cast<DocId>(size()));
   keys_.Add(key);
   slots_.push_back(slot);
   due_ms_.push_back(due_ms);
+  outlives_due_.push_back(outlives_due);
   words_.push_back(words);
   total_words_ += words;
 }

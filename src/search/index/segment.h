@@ -48,6 +48,7 @@ class Segment {
   uint16_t slot(DocId doc) const { return slots_[doc]; }
   // See Document::due_ms.
   int64_t due_ms(DocId doc) const { return due_ms_.empty() ? keyspace::kNoExpiry : due_ms_[doc]; }
+  bool outlives_due(DocId doc) const { return outlives_due_[doc]; }
   // Returns the documents whose due_ms has passed at `now_ms`, earliest first, in logarithmic time.
   // The result for a later time begins with the result for an earlier one.
   std::span<const DocId> DueAt(int64_t now_ms) const;
@@ -66,12 +67,14 @@ class Segment {
 
  private:
   Segment() = default;
-  void AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, uint32_t words);
+  void AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, bool outlives_due,
+                   uint32_t words);
   Result<std::shared_ptr<const Segment>> Finish(const Schema& schema, StopCheck& stop) &&;
 
   Strings keys_;
   std::vector<uint16_t> slots_;
   std::vector<int64_t> due_ms_;  // Empty if no document expires.
+  std::vector<bool> outlives_due_;
   std::vector<DocId> due_order_;
   std::vector<uint32_t> words_;  // Empty if no document has a word.
   std::vector<FieldIndex> fields_;

@@ -243,7 +243,8 @@ class LocalQuery {
       NoteDueKeys(db, part);
       if (!may_outlive) continue;
       for (const DocId doc : DueDocs(part, expiry_ms_)) {
-        if (!part.IsDead(doc)) changed_.emplace_back(part.segment->key(doc));
+        if (part.segment->outlives_due(doc) && !part.IsDead(doc))
+          changed_.emplace_back(part.segment->key(doc));
         if (changed_.size() > kChangedKeysMax) return Lags();
       }
     }

@@ -9,6 +9,7 @@ import pytest
 from testing import replication
 from testing.cluster import wait_condition
 from testing.exposition import probe
+from testing.migration import as_importer
 from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, pairs, unanswered
 from testing.server import NO_DISK
@@ -146,6 +147,32 @@ def test_expired_keys_and_fields_vanish_before_they_are_removed(client):
     # Nothing else reads or writes, so the query itself must move the replicated clock.
     wait_until("they have expired", lambda: found(client, "@t:{a}") == ["d:3"])
     assert client.command("FT.SEARCH", "i", "*") == [2, b"d:1", [b"n", b"1"], b"d:3", [b"t", b"a"]]
+
+
+def test_many_expired_keys_do_not_make_a_query_wait(client):
+    ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    ok(client.command(*CREATE))
+    fill(client, MANY)
+    client.pipeline([("HSETEX", "d:stays", "EX", 600, "FIELDS", 1, "t", "a"),
+                     ("EVAL", "for i = 0, ARGV[1] - 1 do redis.call('PEXPIRE', 'd:' .. i, 500) end", 0, MANY)])
+    settle(client)
+    wait_until("they have expired", lambda: found(client) == ["d:stays"])
+
+
+def test_nothing_expires_from_an_index_in_import_mode(node, client):
+    client.pipeline([CREATE, ("IMPORT", "BEGIN", 7)])
+    settle(client)
+    stall(client)
+    with as_importer(node) as importer:
+        list(map(ok, importer.pipeline([("HSET", "d:1", "t", "a"), ("PEXPIREAT", "d:1", 10**12), ("HSET", "d:2", "n", 2),
+                                        ("HSETEX", "d:2", "PXAT", 10**12, "FIELDS", 1, "t", "a")])))
+    expected = [2, b"d:1", [b"t", b"a"], b"d:2", [b"t", b"a"]]
+    assert client.command("FT.SEARCH", "i", "@t:{a}", "RETURN", 1, "t") == expected
+    client.command("FAULT.CLEAR")
+    settle(client)
+    assert client.command("FT.SEARCH", "i", "@t:{a}", "RETURN", 1, "t") == expected
+    client.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("IMPORT", "END", 7)])
+    assert found(client, "@t:{a}") == [] and client.command("FT.SEARCH", "i", "*") == [1, b"d:2", [b"n", b"2"]]
 
 
 def test_pages_and_scores_do_not_depend_on_the_indexer(client):
