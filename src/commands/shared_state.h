@@ -54,6 +54,9 @@ inline constexpr std::string_view kIndexRecords = "index:";
 // those of FT.CREATE and FT.DROPINDEX.
 inline constexpr std::string_view kIndexCommand = "_index";
 inline constexpr size_t kIndexesMax = 1000;
+// The reply to a user who may not access all keys that an index can cover.
+inline constexpr std::string_view kIndexDeniedError =
+    "NOPERM No permissions to access all keys of the index";
 // The caller must hold at least one stripe lock.
 size_t CountIndexes(const keyspace::Records& records);
 

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/core/cluster_mode.h"
+#include "commands/shared_state.h"
 #include "net/resp/reply_check.h"
 #include "request/internal_write.h"
 #include "request/upload.h"
@@ -168,6 +169,16 @@ uint64_t QueuedBytes(const QueuedCommands& queue, int* slot) {
   return static_cast<uint64_t>(bytes);
 }
 
+// The keys of a search index are not among a call's arguments, so its handler denies them itself.
+bool IsDeniedByHandler(const commands::Command& command, std::string_view error) {
+  // The code alone would not do, because another error begins with a name that the client chooses.
+  return error == commands::kIndexDeniedError && command.spec->group == commands::Group::kSearch;
+}
+
+acl::Denied DeniedIndex(commands::Args args) {
+  return {.kind = acl::DeniedKind::kKey, .object = std::string(args[1])};
+}
+
 // Returns the number in an integer reply, or else 0.
 uint64_t CountInReply(std::string_view reply) {
   uint64_t count = 0;
@@ -296,11 +307,15 @@ bool CommandRecorder::ReachesThreshold(const CallSize& size) const {
 }
 
 void CommandRecorder::OnScriptCommand(const commands::ScriptCommand& nested) {
-  if (t_script_scope != nullptr) t_script_scope->AddNested(nested);
+  const std::string_view error = resp::ErrorOf(nested.reply);
+  if (t_script_scope != nullptr) {
+    commands::ScriptCommand checked = nested;
+    if (IsDeniedByHandler(nested.command, error)) checked.denied = DeniedIndex(nested.args);
+    t_script_scope->AddNested(checked);
+  }
   Stats* const stats = g_script_stats.load();
   if (stats == nullptr) return;
   StatsBlock& block = stats->Local();
-  const std::string_view error = resp::ErrorOf(nested.reply);
   if (!error.empty()) block.RecordError(error);
   if (nested.refused) return block.RecordRejected(nested.command.id);
   block.Record(nested.command.id, static_cast<uint64_t>(nested.elapsed_ns));
@@ -403,7 +418,9 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
     batch_.NoteError(script_ != nullptr ? "_OTHER" : error);
   }
 
-  if (recorder_->auditor_.enabled()) [[unlikely]] {
+  if (IsDeniedByHandler(command, error)) [[unlikely]] {
+    recorder_->LogDenied(session, command, call_, DeniedIndex(call_.args), session.multi.executing);
+  } else if (recorder_->auditor_.enabled()) [[unlikely]] {
     recorder_->auditor_.OnFinished(
         session, call_, error, log_index,
         script_ != nullptr ? std::move(script_->audited) : std::vector<acl::AuditCall>());

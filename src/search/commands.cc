@@ -47,7 +47,7 @@ constexpr size_t kIndexNameBytesMax = 1024;
 constexpr int64_t kLockedQueryMsMax = 1000;
 
 // Returns false, after replying, unless the user may access all keys that the index can cover. So
-// the answer does not depend on which of them exist.
+// the answer does not depend on which of them exist. CommandRecorder logs the denial.
 bool RequireKeys(Context& ctx, std::string_view command, const search::Index& index,
                  uint16_t key_flags) {
   const acl::AclPermissions& permissions = ctx.session->user().permissions;
@@ -56,7 +56,7 @@ bool RequireKeys(Context& ctx, std::string_view command, const search::Index& in
                                  index.schema()->prefixes, key_flags)) {
     return true;
   }
-  ctx.reply.Error("NOPERM No permissions to access all keys of the index");
+  ctx.reply.Error(kIndexDeniedError);
   return false;
 }
 

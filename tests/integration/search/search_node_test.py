@@ -302,6 +302,21 @@ def test_a_user_needs_every_key_of_the_index(node, client):
         assert client.command("EXISTS", "d:1") == (not deletes)
 
 
+def test_a_denied_index_is_logged_and_counted(start_node, tmp_path):
+    audit = tmp_path / "audit.log"
+    node, call = start_node({"log.audit-file": audit}), ("FT.SEARCH", "i", "*")
+    with node.client() as client, node.client() as user:
+        client.pipeline([CREATE, ("ACL", "SETUSER", "u", "on", "nopass", "+@all", "~other:*")])
+        user.pipeline([("AUTH", "u", "any"), call, ("MULTI",), call, ("EXEC",),
+                       ("EVAL", "return redis.call(unpack(ARGV))", 0, *call)])
+        assert user.command("FT.SEARCH", "NOPERM ", "*") == "NOPERM : no such index"
+        entries = [as_dict(entry) for entry in client.command("ACL", "LOG")]
+        assert [(entry["reason"], entry["object"], entry["context"]) for entry in entries] == [
+            (b"key", b"i", context) for context in (b"lua", b"multi", b"toplevel")]
+        assert int(info(client, "stats")["acl_access_denied_key"]) == 3
+    wait_until("the audit log has them", lambda: audit.read_text().count('"denied"') >= 3)
+
+
 def test_dd_deletes_the_documents_also_on_a_redis_replica(node, client, reference):
     replication.follow(reference, node)
     client.pipeline([CREATE, ("SET", "d:string", 1), ("HSET", "other", "t", "a")])
