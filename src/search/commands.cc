@@ -109,9 +109,12 @@ bool DeleteIndexedKeys(Context& ctx) {
     return false;
   };
   if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
+  // A connection that accepts stale reads must not delete keys by an outdated definition.
+  if (const Status current = ctx.server->keyspace->CatchUp(); !current.ok())
+    return fail("TRYAGAIN " + std::string(current.message()));
   const IndexRef index = ctx.server->search->Find(ctx.args[1]);
-  if (index == nullptr) return fail(kUnknownIndex);
   for (uint64_t cursor = 0;;) {
+    if (index == nullptr || index->state().dropped) return fail(kUnknownIndex);
     // The user may lose its rights between two steps.
     if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
     // A definition that cannot be read does not say which keys are its documents.
