@@ -3,6 +3,7 @@ import contextlib
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -363,3 +364,14 @@ def start_redis_sentinel(primary_port, *lines):
 def refused_start(*arguments):
     """Runs kiwi-server with exactly these arguments, expects exit code 1, and returns the output."""
     return Server().refused_start([paths.kiwi_server(), *map(str, arguments)])
+
+
+def start_after(node, script):
+    """Starts the node in a mount namespace of its own, which `script` prepares."""
+    return node.start(command=["unshare", "-rm", "sh", "-ec", f"{script}; exec {shlex.join(node.command_line())}"])
+
+
+def limit_memory(size):
+    """Returns a script that shows a memory limit in the files of cgroup v2 and v1."""
+    return ("mount -t tmpfs none /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory; "
+            f"echo {size} | tee /sys/fs/cgroup/memory.max > /sys/fs/cgroup/memory/memory.limit_in_bytes")

@@ -1,7 +1,6 @@
 """With storage.backend memory, a node needs no disk, keeps its data once, and fits its container."""
 import os
 import pathlib
-import shlex
 
 import pytest
 
@@ -11,7 +10,7 @@ from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.replication import follow
 from testing.resp import info, ok
-from testing.server import FAULTS, ConfiguredServer, Server
+from testing.server import FAULTS, ConfiguredServer, Server, limit_memory, start_after
 from testing.wait import wait_until
 
 CACHE = {"storage.backend": "memory"}
@@ -35,17 +34,6 @@ def scratch_files(node):
         except FileNotFoundError:
             pass
     return [target for target in targets if "/#" in target or "kiwi-scratch" in target]
-
-
-def start_after(node, script):
-    """Starts the node in a mount namespace of its own, which `script` prepares."""
-    return node.start(command=["unshare", "-rm", "sh", "-ec", f"{script}; exec {shlex.join(node.command_line())}"])
-
-
-def limit_memory(size):
-    """Returns a script that shows a memory limit in the files of cgroup v2 and v1."""
-    return ("mount -t tmpfs none /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory; "
-            f"echo {size} | tee /sys/fs/cgroup/memory.max > /sys/fs/cgroup/memory/memory.limit_in_bytes")
 
 
 def setting(node, name):

@@ -12,7 +12,7 @@ from testing.exposition import probe
 from testing.migration import as_importer
 from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, pairs, unanswered
-from testing.server import NO_DISK
+from testing.server import NO_DISK, Server, limit_memory, start_after
 from testing.wait import join_all, wait_until
 
 OPTIONS = {"fault.enabled": "yes", "fault.file-layer": "no"}
@@ -376,6 +376,36 @@ def test_queries_wait_for_a_build(node, client):
     node.start()
     wait_until("the node is ready", lambda: probe(node, "/readyz")[0] == 200)
     assert as_dict(node.command("FT.INFO", "i"))["indexing"] == 0 and count(node) == MANY - 1
+
+
+def test_a_waiting_query_ends_with_its_connection(node, client):
+    fill(client, MANY)
+    stall(client)
+    ok(client.command(*CREATE))
+    with node.client() as waiter:
+        waiter.send(encode("FT.SEARCH", "i", "*", "TIMEOUT", 0))
+        assert client.command("PING") == "PONG" and unanswered(waiter)
+    wait_until("the connection is gone", lambda: int(info(client, "clients")["connected_clients"]) == 1)
+
+
+def test_a_build_pauses_while_the_container_is_short_of_memory():
+    node = Server()
+    start_after(node, limit_memory(1 << 40))
+
+    def set_limit(size):
+        for name in ("memory.max", "memory/memory.limit_in_bytes"):
+            pathlib.Path(f"/proc/{node.process.pid}/root/sys/fs/cgroup/{name}").write_text(str(size))
+
+    with node.client() as client:
+        fill(client, 10)
+        set_limit(1 << 20)
+        ok(client.command(*CREATE))
+        wait_condition(node, "index-failed")
+        assert error_of(client.command("FT.SEARCH", "i", "*")).endswith("the machine is short of memory")
+        ok(client.command("HSET", "d:new", "t", "a"))
+        set_limit(1 << 40)
+        settle(client)
+        assert count(client) == 11
 
 
 def test_a_build_keeps_up_with_writes(client):
