@@ -110,8 +110,8 @@ bool DeleteIndexedKeys(Context& ctx) {
   };
   if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
   // A connection that accepts stale reads must not delete keys by an outdated definition.
-  if (const Status current = ctx.server->keyspace->CatchUp(); !current.ok())
-    return fail("TRYAGAIN " + std::string(current.message()));
+  if (!ctx.server->keyspace->CatchUp().ok())
+    return fail("TRYAGAIN this node reaches no leader, or lags too far behind");
   const IndexRef index = ctx.server->search->Find(ctx.args[1]);
   for (uint64_t cursor = 0;;) {
     if (index == nullptr || index->state().dropped) return fail(kUnknownIndex);
