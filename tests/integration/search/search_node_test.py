@@ -312,7 +312,7 @@ def test_a_denied_index_is_logged_and_counted(start_node, tmp_path):
         assert user.command("FT.SEARCH", "NOPERM ", "*") == "NOPERM : no such index"
         entries = [as_dict(entry) for entry in client.command("ACL", "LOG")]
         assert [(entry["reason"], entry["object"], entry["context"]) for entry in entries] == [
-            (b"key", b"i", context) for context in (b"lua", b"multi", b"toplevel")]
+            ("key", "i", context) for context in ("lua", "multi", "toplevel")]
         assert int(info(client, "stats")["acl_access_denied_key"]) == 3
     wait_until("the audit log has them", lambda: audit.read_text().count('"denied"') >= 3)
 
@@ -464,7 +464,8 @@ def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, clie
     settle(client)
     stall(client)
     rewrite(client)
-    assert "lacks too many changes" in error_of(client.command("FT.SEARCH", "i", "*", "TIMEOUT", 300))
+    (refusal,) = client.pipeline([("MULTI",), ("FT.SEARCH", "i", "*"), ("EXEC",)])[-1]
+    assert "lacks too many changes" in error_of(refusal)
     done, writers = threading.Event(), [threading.Thread(target=keep_rewriting) for _ in range(2)]
     for thread in writers:
         thread.start()
