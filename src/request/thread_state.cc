@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/check.h"
 #include "base/clock.h"
 
 namespace kiwi::request {
@@ -13,6 +14,7 @@ namespace {
 thread_local net::Loop* t_loop = nullptr;
 thread_local uint64_t t_loop_since_ticks = 0;
 thread_local bool t_holds_stripes = false;
+thread_local int64_t t_held_since_ns = 0;
 
 }  // namespace
 
@@ -30,13 +32,22 @@ bool LoopIsLate() {
 
 bool HoldsStripes() { return t_holds_stripes; }
 
+int64_t StripesHeldSinceNs() {
+  KIWI_DCHECK(t_holds_stripes, "only the end of a HoldingStripes resets the time");
+  if (t_held_since_ns == 0) t_held_since_ns = SystemClock().MonotonicNs();
+  return t_held_since_ns;
+}
+
 MayBlock ThreadMayBlock() {
   return t_loop == nullptr && !t_holds_stripes ? MayBlock::kYes : MayBlock::kNo;
 }
 
 HoldingStripes::HoldingStripes() : held_before_(std::exchange(t_holds_stripes, true)) {}
 
-HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
+HoldingStripes::~HoldingStripes() {
+  t_holds_stripes = held_before_;
+  if (!held_before_) t_held_since_ns = 0;
+}
 
 // --- yielding to urgent work ---
 

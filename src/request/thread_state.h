@@ -23,6 +23,9 @@ bool LoopIsLate();
 // Returns true within the scope of a HoldingStripes object. A nested read then takes no locks. The
 // thread must not wait for another thread, because that thread might need the same stripe locks.
 bool HoldsStripes();
+// Returns the monotonic time of the first call within the outermost HoldingStripes. The commands of
+// a transaction or script share a time limit by counting from it.
+int64_t StripesHeldSinceNs();
 // Returns kNo on net loops and on threads that hold stripe locks.
 MayBlock ThreadMayBlock();
 

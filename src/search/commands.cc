@@ -25,6 +25,7 @@
 #include "keyspace/slot_states.h"
 #include "request/internal_write.h"
 #include "request/request_path.h"
+#include "request/thread_state.h"
 #include "search/language/request.h"
 #include "search/language/schema.h"
 #include "search/node/catalog.h"
@@ -43,7 +44,7 @@ constexpr std::string_view kUnknownIndex = "Unknown index name";
 constexpr std::string_view kIndexExists = "Index already exists";
 
 constexpr size_t kIndexNameBytesMax = 1024;
-// A query that holds all stripes stops every write meanwhile.
+// The time for all queries of a transaction or script, which stops every write meanwhile.
 constexpr int64_t kLockedQueryMsMax = 1000;
 
 // Returns false, after replying, unless the user may access all keys that the index can cover. So
@@ -154,8 +155,10 @@ void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
   if (ctx.detached != nullptr) {
     options.deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs;
   } else {
-    options.deadline_ns =
-        SystemClock().MonotonicNs() + std::min(timeout_ms, kLockedQueryMsMax) * kNsPerMs;
+    const int64_t end_ns = request::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs;
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    if (now_ns >= end_ns) return ctx.reply.Error("Timeout limit was reached");
+    options.deadline_ns = std::min(now_ns + timeout_ms * kNsPerMs, end_ns);
     options.held = &ctx.db.access();
   }
   const Status status = query(options);

@@ -284,6 +284,15 @@ def test_transactions_and_reading_scripts_can_search(client):
     assert "differs between nodes" in error_of(client.command("EVAL", writing, 0, *query))
 
 
+@pytest.mark.parametrize("first", [("PING",), ("SET", "k", 1)], ids=["reading", "writing"])
+def test_the_queries_of_a_transaction_share_one_second(client, first):
+    query = ("FT.SEARCH", "i", "*")
+    ok(client.command(*CREATE))
+    replies = client.pipeline([("MULTI",), first, query, ("DEBUG", "SLEEP", 1), query, ("EXEC",)])[-1]
+    assert replies[1:] == [[0], "OK", "Timeout limit was reached"]
+    assert client.pipeline([("MULTI",), first, query, ("EXEC",)])[-1][1] == [0]
+
+
 def test_a_user_needs_every_key_of_the_index(node, client):
     client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
     for rules, reads, deletes in [("~d:1", False, False), ("~d:", False, False), ("~d:1*", False, False),
