@@ -151,7 +151,9 @@ void FtList(Context& ctx) {
 void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
               FunctionRef<Status(const search::QueryOptions&)> query) {
   uint64_t version = 0;
-  search::QueryOptions options{.due = ctx.db.access().due, .busy_version = &version};
+  search::QueryOptions options{.due = ctx.db.access().due,
+                               .notes_access = ctx.db.access().notes_access,
+                               .busy_version = &version};
   if (ctx.detached != nullptr) {
     options.deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs;
   } else {

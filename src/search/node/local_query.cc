@@ -188,6 +188,7 @@ class LocalQuery {
     access_.Read(0, keyspace::StripeSet::All(), [&](Db& db) {
       keyspace::AccessContext access = options_.held != nullptr ? *options_.held : db.access();
       access.due = options_.due;
+      access.notes_access = options_.notes_access;
       status = step(Db(db.keyspace(), 0, access));
     });
     return status;
@@ -393,8 +394,7 @@ class LocalQuery {
   Status HoldDocuments(const Db& db) {
     if (request_.no_content || request_.depth() == 0) return {};
     size_t bytes = 0;
-    const auto hold = [&](std::string_view key) {
-      const Object* const object = db.FindNoTouch(key);
+    const auto hold = [&](std::string_view key, const Object* object) {
       if (object == nullptr || !IsCovered(schema_, *object) || bytes > kAnswerBytesMax)
         return void(held_.try_emplace(key));
       const bool by_cursor = options_.held == nullptr && object->has_body() &&
@@ -402,7 +402,7 @@ class LocalQuery {
       bytes +=
           held_.try_emplace(key, db, *object, &wanted_, by_cursor).first->second.copied_bytes();
     };
-    for (const Document& document : documents_) hold(document.key);
+    for (const Document& document : documents_) hold(document.key, db.FindNoTouch(document.key));
 
     std::vector<const Matches*> rankings;
     rankings.reserve(view_.size());
@@ -416,7 +416,10 @@ class LocalQuery {
     std::vector<size_t> end = begin;
     SkipHits(request_, rankings, request_.depth() - first, end);
     for (size_t i = 0; i < rankings.size(); ++i) {
-      for (size_t rank = begin[i]; rank < end[i]; ++rank) hold(rankings[i]->hit(rank).key);
+      for (size_t rank = begin[i]; rank < end[i]; ++rank) {
+        const std::string& key = rankings[i]->hit(rank).key;
+        hold(key, db.Find(key));
+      }
     }
     return bytes > kAnswerBytesMax ? AnswerTooLarge() : Status();
   }

@@ -34,6 +34,7 @@ struct QueryOptions {
   // Asks for the input of MakePage instead of the page: the best Request::depth() hits, and the
   // number of all matches. The answers of several shards can be merged in that form.
   bool for_merging = false;
+  bool notes_access = true;          // The returned documents count as used, for eviction.
   uint64_t* busy_version = nullptr;  // Receives the argument for Await after kBusy. May be null.
 };
 

@@ -514,6 +514,14 @@ def test_indexes_count_for_maxmemory(node, client):
     assert 0 < len(documents) == total
 
 
+def test_a_returned_document_counts_as_used(client):
+    client.pipeline([("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu", "lfu-log-factor", 0), CREATE,
+                     ("HSET", "d:1", "t", "a"), ("HSET", "d:2", "t", "b")])
+    settle(client)
+    client.pipeline([("FT.SEARCH", "i", "@t:{a}")] * 20)
+    assert client.command("OBJECT", "FREQ", "d:1") > client.command("OBJECT", "FREQ", "d:2") + 10
+
+
 def test_a_crash_of_the_indexer_disables_only_its_index(start_node):
     node = start_node(OPTIONS | {"fault.poison": "yes"})
     ok(node.command("HSET", "index-poison:segfault", "t", "a"))
