@@ -132,7 +132,9 @@ bool DeleteIndexedKeys(Context& ctx) {
 // The definition goes last, so that an interrupted DD can be repeated.
 void FtDropIndex(Context& ctx) {
   const bool deletes = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "dd");
-  if (ctx.args.size() > 2 && !deletes) return ctx.reply.Error(kSyntaxError);
+  // redis-py 5 sends an empty argument in place of DD.
+  const bool keeps = ctx.args.size() == 2 || (ctx.args.size() == 3 && ctx.args[2].empty());
+  if (!keeps && !deletes) return ctx.reply.Error(kSyntaxError);
   if (deletes && !DeleteIndexedKeys(ctx)) return;
   ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(ctx.args[1])});
 }

@@ -339,7 +339,7 @@ def test_dd_deletes_the_documents_also_on_a_redis_replica(node, client, referenc
 
 def test_without_an_index_there_is_no_thread_and_no_memory(node, client):
     assert not search_threads(node)
-    for drop in (("FT.DROPINDEX", "i"), ("FLUSHDB",), ("FLUSHALL",)):
+    for drop in (("FT.DROPINDEX", "i"), ("FT.DROPINDEX", "i", ""), ("FLUSHDB",), ("FLUSHALL",)):
         client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
         settle(client)
         assert len(search_threads(node)) == 2 and stat(client, "used_memory_indexes") > 0
