@@ -98,6 +98,9 @@ def test_every_node_answers_like_a_single_server(start_shards, node):
         expected = node.command("FT.SEARCH", "docs", *query)
         assert all(server.command("FT.SEARCH", "docs", *query) == expected for server in shards.servers), query
     assert [count_documents(server) for server in shards.servers] == [60] * 5
+    deep = ("FT.SEARCH", "docs", "*", "LIMIT", 10_001, 1)
+    assert "OFFSET exceeds maximum" in error_of(shards.leader(1).command(*deep))
+    assert shards.leader(1).command(*deep, "NOCONTENT") == [60]
 
     client = shards.leader(1).client()
     for command in (("FT.SEARCH", "docs", "*"), ("FT.INFO", "docs"), ("FT.DROPINDEX", "docs"), CREATE):
