@@ -1,5 +1,5 @@
-// What the indexer and the merger have in common: a thread that exists only while it is needed, and
-// a check of the machine's memory.
+// Helpers of the indexer and the merger: a thread that exists only while it is needed, and a check
+// of the machine's memory.
 #pragma once
 
 #include <atomic>

@@ -51,7 +51,7 @@ struct Part {
   std::shared_ptr<const Graphs> graphs;   // May be null.
   std::shared_ptr<const Bitmap> dead;     // Null if no document is dead.
   size_t dead_count = 0;
-  size_t dead_due = 0;  // So many documents at the front of Segment::DueAt are known to be dead.
+  size_t dead_due = 0;  // The number of dead documents at the front of Segment::DueAt.
 };
 
 // No key is live in two parts.
@@ -104,7 +104,7 @@ struct IndexInfo {
 // The class is thread-safe. Its locks are taken after stripe locks.
 class Index {
  public:
-  // What a query sees of the index at one moment.
+  // The index as a query sees it at one moment.
   struct State {
     Status fault;  // The error for queries, if the index cannot answer them.
     bool built = false;

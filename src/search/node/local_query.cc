@@ -88,9 +88,11 @@ class HeldDocument {
       : wanted_(wanted) {
     if (object.type() == keyspace::Type::kJson) {
       const std::string_view block = keyspace::JsonOf(object).packed();
-      if (!by_cursor) bytes_ = block;
-      if (by_cursor)
+      if (by_cursor) {
         json_ = std::make_unique<keyspace::StringCursor>(db.keyspace(), object, 0, block.size());
+      } else {
+        bytes_ = block;
+      }
     } else if (by_cursor) {
       hash_ = std::make_unique<keyspace::HashCursor>(db, object);
     } else {
@@ -288,7 +290,7 @@ class LocalQuery {
     }
   }
 
-  // Visits the part's documents that have changed, and those that are due but for the first `skip`.
+  // Visits the part's changed documents, and its due documents after the first `skip`.
   void ForEachStale(const Part& part, size_t skip, FunctionRef<void(DocId)> visit) const {
     for (const std::string& key : changed_) {
       if (const std::optional<DocId> doc = part.segment->Find(key)) visit(*doc);
@@ -480,7 +482,7 @@ class LocalQuery {
   SlotBits unserved_;
 
   Statistics statistics_;
-  size_t margin_ = 0;  // How many further hits are ranked, in case that some will be masked.
+  size_t margin_ = 0;  // Extra hits to rank, because some may be masked later.
   std::map<const Segment*, Evaluated> evaluated_;
   std::vector<Matches> outdated_;  // Freeing these can take too long for step 3.
 

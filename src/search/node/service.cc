@@ -80,7 +80,6 @@ void Service::OnRecordsReplaced() {
   const bool had_any = !catalog_.empty();
   catalog_.FollowAll();
   if (!had_any && catalog_.empty()) return;
-  OnCatalogChanged();
   OnDocumentsReplaced();
   NoteLoading();
 }
