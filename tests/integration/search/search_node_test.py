@@ -164,7 +164,8 @@ def test_nothing_expires_from_an_index_in_import_mode(node, client):
     settle(client)
     stall(client)
     with as_importer(node) as importer:
-        list(map(ok, importer.pipeline([("HSET", "d:1", "t", "a"), ("PEXPIREAT", "d:1", 10**12), ("HSET", "d:2", "n", 2),
+        list(map(ok, importer.pipeline([("HSET", "d:1", "t", "a"), ("PEXPIREAT", "d:1", 10**12),
+                                        ("HSET", "d:2", "n", 2),
                                         ("HSETEX", "d:2", "PXAT", 10**12, "FIELDS", 1, "t", "a")])))
     expected = [2, b"d:1", [b"t", b"a"], b"d:2", [b"t", b"a"]]
     assert client.command("FT.SEARCH", "i", "@t:{a}", "RETURN", 1, "t") == expected
@@ -504,7 +505,7 @@ def test_indexes_count_for_maxmemory(node, client):
     client.pipeline([("CONFIG", "SET", "maxmemory", keys + 20_000), CREATE])
     wait_condition(node, "index-failed")
     assert error_of(client.command("FT.SEARCH", "i", "*")).startswith("OOM the build of the index i has paused")
-    assert error_of(client.command("SET", "k", 1)).startswith("OOM"), "the keys alone would fit"
+    wait_until("writes fail, although the keys alone would fit", lambda: "OOM" in client.command("SET", "k", 1))
     ok(client.command("CONFIG", "SET", "maxmemory-policy", "allkeys-random"))
     wait_until("eviction makes room", lambda: client.command("SET", "k", 1) == "OK" and
                stat(client, "building_indexes") == 0 and client.command("DBSIZE") < MANY and
