@@ -387,19 +387,20 @@ class QueryParser {
   // Unlike RediSearch, this accepts any unescaped punctuation that is not ambiguous.
   std::string Tag() {
     if (Take("$")) return std::string(Parameter());
-    if (TakeAdjacent("''")) return "";
     if (rest_.starts_with("w'")) Fail(Unsupported("The wildcard pattern w'...'"));
-    const bool quoted = Take("\"");
+    const std::string_view quote = rest_.substr(0, AtAnyOf("\"'") ? 1 : 0);
+    const bool quoted = !quote.empty();
+    rest_.remove_prefix(quote.size());
     std::string tag;
     size_t size = 0;  // Without the spaces at its end.
-    while (!rest_.empty() && !AtAnyOf(quoted ? "\"" : "{}|*")) {
+    while (!rest_.empty() && !AtAnyOf(quoted ? quote : "{}|*")) {
       const bool escaped = rest_[0] == '\\' && rest_.size() > 1 && !IsWordByte(rest_[1]);
       if (escaped || rest_.starts_with("\\_")) rest_.remove_prefix(1);
       tag.push_back(rest_[0]);
       if (quoted || escaped || !IsSpace(rest_[0])) size = tag.size();
       rest_.remove_prefix(1);
     }
-    if (quoted ? !Take("\"") : size == 0) FailSyntax();
+    if (quoted ? !Take(quote) : size == 0) FailSyntax();
     tag.resize(size);
     return tag;
   }

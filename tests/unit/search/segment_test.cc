@@ -88,6 +88,7 @@ TEST_F(SegmentTest, MatchesTagsNumbersAndPlaces) {
   ExpectMatches({{"@m.g:{ RED }", "a"},
                  {"@m.g:{new york|re\\-d}", "ab"},
                  {"@m.g:({x}|{re*})", "ab"},
+                 {"@m.g:{'new york'|\"re-d\"}", "ab"},
                  {"@m.g:{*ork}", "a"},
                  {"@c:{a\\,b}", ""},
                  {"@c:{\"A,b\"}", "a"},
