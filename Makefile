@@ -234,8 +234,9 @@ chaos: configure-tests programs ## check linearizability under faults (SECONDS=6
 	@$(SOAK) $(if $(SHARDS),tests/chaos/sharded_chaos_test.py --shards=$(SHARDS),tests/chaos/chaos_test.py) \
 	  --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
-search: test-deps programs ## judge queries by a brute-force model and under faults, in eight runs (SECONDS=600 for each; SEED=7)
+search: test-deps programs ## judge queries by a model, under faults, and with gigabytes (SECONDS=600 for each run; MEGABYTES=4096 SEED=7)
 	@$(SOAK) tests/integration/search/search_model_test.py tests/chaos/search_chaos_test.py --seconds=$(or $(SECONDS),60)
+	@$(SOAK) tests/integration/search/search_size_test.py --megabytes=$(or $(MEGABYTES),2048)
 
 soak: configure-tests ## run a mixed load through six faults and a rolling upgrade (SECONDS=1800 TLS=1)
 	@$(NINJA) build kiwi-server kiwi-server-next

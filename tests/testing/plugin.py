@@ -34,7 +34,7 @@ def pytest_addoption(parser):
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
     add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
     add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
-    add("--megabytes", type=int, default=50, help="the size of the data in rolling restarts, or of an imported key")
+    add("--megabytes", type=int, default=50, help="the size of the data, in the tests that can vary it")
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
