@@ -30,6 +30,7 @@ size_t BitOf(Sections section) { return static_cast<size_t>(std::countr_zero(sec
 }  // namespace
 
 Sections InfoSectionNamed(std::string_view name) {
+  if (AsciiLower(name) == "search") return kInfoModules;  // In Redis, search is a module.
   for (size_t i = 0; i < kSectionTitles.size(); ++i) {
     const std::string_view title = kSectionTitles[i];
     if (name.size() == title.size() && AsciiLower(name) == AsciiLower(title)) return 1u << i;
