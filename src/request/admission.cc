@@ -308,7 +308,8 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
   }
-  return in_multi ? "" : permissions.CheckOptions(command, args, db);
+  // The handler of a detached call checks the keys itself.
+  return in_multi || command.spec->detached ? "" : permissions.CheckOptions(command, args, db);
 }
 
 std::string Authorizer::Recheck(SessionState& session, const Command& command, Args args, int db) {

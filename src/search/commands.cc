@@ -49,12 +49,12 @@ constexpr int64_t kLockedQueryMsMax = 1000;
 
 // Returns false, after replying, unless the user may access all keys that the index can cover. So
 // the answer does not depend on which of them exist. CommandRecorder logs the denial.
-bool RequireKeys(Context& ctx, std::string_view command, const search::Index& index,
+bool RequireKeys(Context& ctx, std::string_view command, const search::Schema& schema,
                  uint16_t key_flags) {
   const acl::AclPermissions& permissions = ctx.session->user().permissions;
   if (permissions.unrestricted() ||
       permissions.AllowsPrefixes(*CommandTable::Get().FindByName(command), ctx.args, /*db=*/0,
-                                 index.schema()->prefixes, key_flags)) {
+                                 schema.prefixes, key_flags)) {
     return true;
   }
   ctx.reply.Error(kIndexDeniedError);
@@ -99,8 +99,22 @@ void FtCreate(Context& ctx) {
   }
   const auto schema = search::ParseSchema(ctx.args.subspan(2));
   if (!schema.ok()) return ctx.reply.Error(schema.status().message());
+  // For a call that is not detached, see AclPermissions::CheckOptions.
+  if (ctx.detached != nullptr && !RequireKeys(ctx, "ft.create", **schema, kKeyAccess)) return;
   ChangeDefinition(
       ctx, {std::string(kIndexCommand), std::string(name), search::EncodeDefinition(**schema)});
+}
+
+// Returns null after replying with an error. The call must be detached.
+IndexRef FindIndexToDrop(Context& ctx) {
+  // A connection that accepts stale reads must not act on an outdated definition.
+  if (!ctx.server->keyspace->CatchUp().ok()) {
+    ctx.reply.Error("TRYAGAIN this node reaches no leader, or lags too far behind");
+    return nullptr;
+  }
+  IndexRef index = ctx.server->search->Find(ctx.args[1]);
+  if (index == nullptr) ctx.reply.Error(kUnknownIndex);
+  return index;
 }
 
 // Returns false, after replying or suspending the call, if not all documents were deleted.
@@ -110,14 +124,12 @@ bool DeleteIndexedKeys(Context& ctx) {
     return false;
   };
   if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
-  // A connection that accepts stale reads must not delete keys by an outdated definition.
-  if (!ctx.server->keyspace->CatchUp().ok())
-    return fail("TRYAGAIN this node reaches no leader, or lags too far behind");
-  const IndexRef index = ctx.server->search->Find(ctx.args[1]);
+  const IndexRef index = FindIndexToDrop(ctx);
+  if (index == nullptr) return false;
   for (uint64_t cursor = 0;;) {
-    if (index == nullptr || index->state().dropped) return fail(kUnknownIndex);
+    if (index->state().dropped) return fail(kUnknownIndex);
     // The user may lose its rights between two steps.
-    if (!RequireKeys(ctx, "ft.dropindex", *index, kKeyDelete)) return false;
+    if (!RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyDelete)) return false;
     // A definition that cannot be read does not say which keys are its documents.
     if (index->schema()->fields.empty()) return fail(index->state().fault.message());
     if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, *index);
@@ -135,6 +147,10 @@ void FtDropIndex(Context& ctx) {
   // redis-py 5 sends an empty argument in place of DD.
   const bool keeps = ctx.args.size() == 2 || (ctx.args.size() == 3 && ctx.args[2].empty());
   if (!keeps && !deletes) return ctx.reply.Error(kSyntaxError);
+  if (ctx.detached != nullptr && !ctx.session->user().permissions.unrestricted()) {
+    const IndexRef index = FindIndexToDrop(ctx);
+    if (index == nullptr || !RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyAccess)) return;
+  }
   if (deletes && !DeleteIndexedKeys(ctx)) return;
   ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(ctx.args[1])});
 }
@@ -183,7 +199,7 @@ void FtSearch(Context& ctx) {
     return ctx.reply.Error(std::string(ctx.args[1].substr(0, kIndexNameBytesMax)) +
                            ": no such index");
   }
-  if (!RequireKeys(ctx, "ft.search", *index, kKeyAccess)) return;
+  if (!RequireKeys(ctx, "ft.search", *index->schema(), kKeyAccess)) return;
   const Result<search::Request> request =
       search::ParseRequest(index->schema(), ctx.args.subspan(2));
   if (!request.ok()) return ctx.reply.Error(request.status().message());
@@ -202,7 +218,7 @@ void FtInfo(Context& ctx) {
   search::Service& service = *ctx.server->search;
   const IndexRef index = service.Find(ctx.args[1]);
   if (index == nullptr) return ctx.reply.Error(kUnknownIndex);
-  if (!RequireKeys(ctx, "ft.info", *index, kKeyAccess)) return;
+  if (!RequireKeys(ctx, "ft.info", *index->schema(), kKeyAccess)) return;
   if (auto* const shards = ShardsOf(ctx)) return shards->Describe(ctx, *index);
   RunQuery(ctx, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
     const Result<search::IndexInfo> info = service.Describe(*index, options);

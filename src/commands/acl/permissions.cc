@@ -296,9 +296,14 @@ std::string AclPermissions::CheckOptions(const commands::Command& command, comma
                                          int64_t db) const {
   if (const auto inner = commands::FindInnerCall(command, args))
     return CheckOptions(inner->command, inner->args, db);
+  const std::string any_key[] = {""};
+  // A logged FT.CREATE or FT.DROPINDEX runs without a user, so it cannot check the prefixes.
+  if (command.spec->group == commands::Group::kSearch && command.Is(commands::kWrite) &&
+      !AllowsPrefixes(command, args, /*db=*/0, any_key, commands::kKeyAccess)) {
+    return "NOPERM Changing an index in a transaction, a script or ONCE needs access to all keys";
+  }
   const std::string_view option = commands::OptionThatReadsAnyKey(command, args);
   if (option.empty()) return {};
-  const std::string any_key[] = {""};
   if (AllowsPrefixes(command, args, db, any_key, commands::kKeyAccess)) return {};
   return "ERR " + std::string(option) + " option of SORT" + std::string(kOptionDenied);
 }

@@ -312,6 +312,23 @@ def test_a_user_needs_every_key_of_the_index(node, client):
         assert client.command("EXISTS", "d:1") == (not deletes)
 
 
+@pytest.mark.parametrize("rules, alone, logged", [("~other:*", False, False), ("%W~*", False, False),
+                                                  ("~* db=1", False, False), ("~d:*", True, False), ("~*", True, True)])
+def test_a_user_changes_and_queries_only_indexes_of_its_keys(node, client, rules, alone, logged):
+    ok(client.command("ACL", "SETUSER", "u", "on", "nopass", "+@all", *rules.split()))
+    with node.client() as user:
+        user.pipeline([("AUTH", "u", "any"), ("SELECT", int("db=1" in rules))])
+        ways = [(alone, lambda call: user.command(*call)),
+                (logged, lambda call: user.pipeline([("MULTI",), call, ("EXEC",)])),
+                (logged, lambda call: user.command("EVAL", "return redis.call(unpack(ARGV))", 0, *call))]
+        for allowed, run in ways:
+            run(CREATE)
+            assert (client.command(*CREATE) != "OK") == allowed
+            assert (user.command("FT.SEARCH", "i", "*") == [0]) == alone
+            run(("FT.DROPINDEX", "i"))
+            assert (client.command("FT.DROPINDEX", "i") != "OK") == allowed
+
+
 def test_a_denied_index_is_logged_and_counted(start_node, tmp_path):
     audit = tmp_path / "audit.log"
     node, call = start_node({"log.audit-file": audit}), ("FT.SEARCH", "i", "*")
