@@ -95,6 +95,34 @@ void ReportIncompleteChange(Batch& batch, const Request& request, size_t begin,
   resp::ReplyWriter(&replies, request.resp_version).Error(error);
 }
 
+// Returns the state for the batch's next request.
+commands::DetachedCall BeginDetachedCall(const Batch& batch) {
+  // For a client that has only closed its sending side.
+  constexpr int64_t kGraceNs = 2'000'000'000;
+  const auto abandoned = [&batch] {
+    const SessionState& session = batch.session();
+    if (batch.WantsRetry() || !batch.requests[batch.pass.next].command->Is(commands::kReadOnly))
+      return false;
+    return session.closed() || session.record->killed() ||
+           SystemClock().MonotonicNs() - batch.detached->since_ns > kGraceNs;
+  };
+  // The time of the earlier commands of a pipeline does not count.
+  const bool first = batch.outcome.replies.empty();
+  return {.since_ns = first ? batch.submission.since_ns : SystemClock().MonotonicNs(),
+          .reply_bytes_max = batch.session().ReplyBytesMax(),
+          .abandoned = abandoned};
+}
+
+void SuspendDetachedCall(Batch& batch, Dispatcher& dispatcher) {
+  // A blocked client is sent its push messages, which must not overtake earlier replies.
+  batch.session().record->SetFlag(connection::ClientRecord::kBlocked,
+                                  batch.outcome.replies.empty());
+  std::exchange(batch.detached->suspend, nullptr)([&batch, &dispatcher] {
+    batch.session().record->SetFlag(connection::ClientRecord::kBlocked, false);
+    dispatcher.Resume(batch);
+  });
+}
+
 }  // namespace
 
 // --- ClientBatch ---
@@ -181,9 +209,7 @@ void BatchRunner::RunPass(Batch& batch) {
     if (step == Step::kAwaitSlots) return path_.slot_waits.Add(batch);
     if (step == Step::kUpload)
       return Upload::Begin(path_.node, path_.memory.budget(), path_.dispatcher, batch);
-    if (step == Step::kSuspend)
-      return std::exchange(batch.detached->suspend, nullptr)(
-          [&batch, &dispatcher = path_.dispatcher] { dispatcher.Resume(batch); });
+    if (step == Step::kSuspend) return SuspendDetachedCall(batch, path_.dispatcher);
     if (step == Step::kMoveToWorker) return path_.dispatcher.Resume(batch);
     if (step == Step::kAwaitRead) {
       if (batch.trace_id != nullptr)
@@ -254,8 +280,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
   if (command.spec->detached) [[unlikely]] {
     if (CurrentLoop() != nullptr || batch.has_pending_writes()) return batch.MoveToWorker();
-    if (!batch.detached)
-      batch.detached = commands::DetachedCall{.since_ns = SystemClock().MonotonicNs()};
+    if (!batch.detached) batch.detached = BeginDetachedCall(batch);
     return ExecuteLocally(batch, request);
   }
   if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]

@@ -125,13 +125,8 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
 
 Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
   const Call call = Call::Of(batch, request);
-  // A query may wait for a day, and would keep its connection open. The grace period is for a
-  // client that has only closed its sending side.
-  constexpr int64_t kGoneGraceNs = 2'000'000'000;
-  if (call.command.Is(commands::kReadOnly) && !batch.WantsRetry() &&
-      SystemClock().MonotonicNs() - batch.detached->since_ns > kGoneGraceNs) {
+  if (batch.detached->abandoned())
     return recorder_->Reject(batch, request, "ERR the client has closed the connection");
-  }
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
   CommandRecorder::Scope scope(recorder_, batch, call, replies);

@@ -579,7 +579,12 @@ void Session::NoteReadAhead(size_t bytes) {
 // unnoticed.
 void Session::WatchBlocked() {
   if (!in_flight_ || !record_->Has(connection::ClientRecord::kBlocked)) return;
-  if (state_.input_ended()) return CloseSoon("it left while it waited");
+  if (state_.input_ended()) {
+    // A detached call ends by itself (DetachedCall::abandoned).
+    if (paused_ || record_->Has(connection::ClientRecord::kWaits))
+      CloseSoon("it left while it waited");
+    return;
+  }
   if (connection_->input().size() >
       (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
     return CloseOver(ClientLimit::kQueryBuffer);

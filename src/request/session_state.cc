@@ -15,6 +15,11 @@ namespace {
 // client-output-buffer-limit sets no hard limit.
 constexpr size_t kReplyBytesMax = size_t{1} << 30;
 
+size_t OwnReplyBytesMax(const SessionServices& services) {
+  const size_t hard = services.settings->output_limit().hard_bytes;
+  return hard != 0 ? hard : kReplyBytesMax;
+}
+
 }  // namespace
 
 // --- Login ---
@@ -143,18 +148,18 @@ bool SessionState::DropsReply() {
   return true;
 }
 
-bool SessionState::CheckReplyBytes(size_t bytes) {
-  const size_t hard = services_.settings->output_limit().hard_bytes;
+size_t SessionState::ReplyBytesMax() const {
+  const size_t own = OwnReplyBytesMax(services_);
   const size_t shared = services_.settings->clients_memory_limit();
-  if (bytes > (hard != 0 ? hard : kReplyBytesMax)) {
-    exceeded_limit_ = ClientLimit::kOutputBuffer;
-    return false;
-  }
-  if (shared != 0 && bytes > shared && !record->Has(connection::ClientRecord::kNoEvict)) {
-    exceeded_limit_ = ClientLimit::kClientsMemory;
-    return false;
-  }
-  return true;
+  if (shared == 0 || record->Has(connection::ClientRecord::kNoEvict)) return own;
+  return std::min(own, shared);
+}
+
+bool SessionState::CheckReplyBytes(size_t bytes) {
+  if (bytes <= ReplyBytesMax()) return true;
+  exceeded_limit_ = bytes > OwnReplyBytesMax(services_) ? ClientLimit::kOutputBuffer
+                                                        : ClientLimit::kClientsMemory;
+  return false;
 }
 
 void SessionState::SetReplyMode(commands::ReplyMode mode) {

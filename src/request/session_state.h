@@ -161,6 +161,7 @@ class SessionState final : public commands::SessionView {
   // once without waiting for the client to read. Returns false if they exceed a limit. The session
   // then closes without answering.
   bool CheckReplyBytes(size_t bytes);
+  size_t ReplyBytesMax() const;  // The most that CheckReplyBytes accepts.
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
 
   // --- requests ---

@@ -173,22 +173,26 @@ void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
                                .notes_access = ctx.db.access().notes_access,
                                .busy_version = &version};
   if (ctx.detached != nullptr) {
-    options.deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs;
+    options.patience = {.since_ns = ctx.detached->since_ns,
+                        .deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs,
+                        .abandoned = ctx.detached->abandoned};
+    options.bytes_max = std::min(options.bytes_max, ctx.detached->reply_bytes_max);
   } else {
     const int64_t end_ns = request::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs;
     const int64_t now_ns = SystemClock().MonotonicNs();
     if (now_ns >= end_ns) return ctx.reply.Error("Timeout limit was reached");
-    options.deadline_ns = std::min(now_ns + timeout_ms * kNsPerMs, end_ns);
+    options.patience.deadline_ns = std::min(now_ns + timeout_ms * kNsPerMs, end_ns);
     options.held = &ctx.db.access();
   }
   const Status status = query(options);
   if (status.ok()) return;
   if (status.code() != StatusCode::kBusy || ctx.detached == nullptr ||
-      SystemClock().MonotonicNs() >= options.deadline_ns) {
+      options.patience.EndedAt(SystemClock().MonotonicNs())) {
     return ctx.reply.Error(status.message());
   }
-  ctx.detached->suspend = [service = ctx.server->search, index, version](auto resume) {
-    service->Await(*index, version, std::move(resume));
+  ctx.detached->suspend = [service = ctx.server->search, index, version,
+                           patience = options.patience](auto resume) {
+    service->Await(*index, version, patience, std::move(resume));
   };
 }
 

@@ -7,6 +7,7 @@
 // and how it runs inside a transaction, a script or ONCE, where Context::detached is null.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -18,7 +19,11 @@ struct DetachedCall {
   // Ends a suspension. Any thread may call it, exactly once. It never blocks.
   using Resume = std::function<void()>;
 
-  int64_t since_ns = 0;  // The monotonic time of the first run.
+  int64_t since_ns = 0;  // The monotonic time at which the call arrived.
+  // A larger reply would make the server close the connection.
+  size_t reply_bytes_max = 0;
+  // Returns true if the call only reads, and its client has gone. Any thread may call it.
+  std::function<bool()> abandoned = {};
   // Whatever the handler keeps between its runs. It may be destroyed on a net loop.
   std::shared_ptr<void> state = {};
   // To suspend the call, the handler sets this and returns without a reply. The function is then

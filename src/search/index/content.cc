@@ -20,7 +20,6 @@
 namespace kiwi::search {
 namespace {
 
-constexpr int64_t kContentBytesMax = int64_t{512} << 20;
 constexpr int64_t kContentWorkMax = 200'000'000;  // In the units of json::Meter.
 
 Content DistanceContent(const Request& request, const Hit& hit) {
@@ -61,7 +60,8 @@ void AddFirstMatch(const std::string& name, const json::Path& path, json::Value 
 }  // namespace
 
 Result<Content> ContentOfHash(const Request& request, const Hit& hit,
-                              std::span<const keyspace::HashField> fields, StopCheck& stop) {
+                              std::span<const keyspace::HashField> fields, StopCheck& stop,
+                              size_t bytes_max) {
   const size_t names = fields.size() + (request.returned ? request.returned->size() : 0);
   if (!stop.Spend(32 * names)) return stop.status();
   Content content = DistanceContent(request, hit);
@@ -86,7 +86,7 @@ Result<Content> ContentOfHash(const Request& request, const Hit& hit,
     if (const auto found = values.find(field.field); found != values.end())
       found->second = field.value;
   }
-  json::Meter meter(kContentWorkMax, kContentBytesMax);
+  json::Meter meter(kContentWorkMax, static_cast<int64_t>(bytes_max));
   for (const ReturnedField& returned : *request.returned) {
     const std::optional<std::string_view> value = values[returned.identifier];
     if (value && meter.Hold(value->size())) content.emplace_back(returned.name, *value);
@@ -96,9 +96,9 @@ Result<Content> ContentOfHash(const Request& request, const Hit& hit,
 }
 
 Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
-                              StopCheck& stop) {
+                              StopCheck& stop, size_t bytes_max) {
   Content content = DistanceContent(request, hit);
-  json::Meter meter(kContentWorkMax, kContentBytesMax);
+  json::Meter meter(kContentWorkMax, static_cast<int64_t>(bytes_max));
   if (request.returned) {
     for (const ReturnedField& returned : *request.returned) {
       AddFirstMatch(returned.name, *returned.path, document, meter, stop, &content);

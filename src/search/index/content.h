@@ -2,6 +2,7 @@
 // take a copy of the document, and need no lock.
 #pragma once
 
+#include <cstddef>
 #include <span>
 #include <string>
 #include <utility>
@@ -19,12 +20,15 @@ namespace kiwi::search {
 // Names and values, in the order of the reply.
 using Content = std::vector<std::pair<std::string, std::string>>;
 
+inline constexpr size_t kContentBytesMax = size_t{512} << 20;
+
 // `fields` are the live fields of the hash. With RETURN, those that request.returned identifies are
-// enough. Fails if it is stopped, or if RETURN repeats values so often that they exceed 512 MB.
+// enough. Fails if it is stopped, or if the values of RETURN exceed `bytes_max`.
 Result<Content> ContentOfHash(const Request& request, const Hit& hit,
-                              std::span<const keyspace::HashField> fields, StopCheck& stop);
+                              std::span<const keyspace::HashField> fields, StopCheck& stop,
+                              size_t bytes_max = kContentBytesMax);
 // Fails if it is stopped, or if the paths of RETURN are too expensive.
 Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
-                              StopCheck& stop);
+                              StopCheck& stop, size_t bytes_max = kContentBytesMax);
 
 }  // namespace kiwi::search

@@ -38,18 +38,12 @@ using keyspace::Object;
 constexpr size_t kChangedKeysMax = 4096;
 constexpr size_t kChangedBytesMax = kIndexedBytesMax + (size_t{1} << 20);
 constexpr int64_t kChangedNsMax = 10'000'000;  // For copying, which holds up all writes.
-constexpr size_t kAnswerBytesMax = size_t{512} << 20;
 // How long step 3 may evaluate new segments. The time doubles with each attempt, so that a slow
 // query ends even if segments keep coming.
 constexpr int64_t kLockedNsMin = 1'000'000;
 constexpr int64_t kLockedNsMax = 16'000'000;
 
 int64_t QueryClockNs() { return SystemClock().MonotonicNs(); }
-
-Status AnswerTooLarge() {
-  return {StatusCode::kInvalidArgument,
-          "ERR the documents exceed 512 MB; lower LIMIT, or use RETURN or NOCONTENT"};
-}
 
 // Advances `ranks` past the next `count` hits of the merged rankings, in logarithmic time. Each
 // round looks `step` hits ahead in every ranking. The best of those hits has fewer than `step`
@@ -103,20 +97,22 @@ class HeldDocument {
   size_t copied_bytes() const { return bytes_.size(); }
 
   // Call this at most once.
-  Result<Content> TakeContent(const Request& request, const Hit& hit, StopCheck& stop) {
+  Result<Content> TakeContent(const Request& request, const Hit& hit, StopCheck& stop,
+                              size_t bytes_max) {
     if (json_ != nullptr) json_->AppendTo(&bytes_);
     if (hash_ != nullptr) hash_->ForEach([this](keyspace::HashField f) { Keep(f); });
     const std::string bytes = std::move(bytes_);
     if (request.schema->on_json)
-      return bytes.empty() ? Content()
-                           : ContentOfJson(request, hit, json::Value(bytes.data()), stop);
+      return bytes.empty()
+                 ? Content()
+                 : ContentOfJson(request, hit, json::Value(bytes.data()), stop, bytes_max);
     std::vector<keyspace::HashField> fields;
     std::string_view rest = bytes;
     for (keyspace::HashField f;
          GetLengthPrefixed(&rest, &f.field) && GetLengthPrefixed(&rest, &f.value);) {
       fields.push_back(f);
     }
-    return ContentOfHash(request, hit, fields, stop);
+    return ContentOfHash(request, hit, fields, stop, bytes_max);
   }
 
  private:
@@ -136,15 +132,13 @@ class HeldDocument {
 class LocalQuery {
  public:
   LocalQuery(commands::KeyspaceView* access, Index* index, const Request& request,
-             const QueryOptions& options, const std::atomic<int64_t>& stop_ns)
+             const QueryOptions& options, StopCheck* stop)
       : access_(*access),
         index_(*index),
         schema_(*index->schema()),
         request_(request),
         options_(options),
-        stop_([this, &stop_ns] {
-          return QueryClockNs() >= std::min(options_.deadline_ns, stop_ns.load());
-        }) {
+        stop_(*stop) {
     if (!request.returned) return;
     wanted_.emplace();
     for (const ReturnedField& field : *request.returned) wanted_->insert(field.identifier);
@@ -207,6 +201,13 @@ class LocalQuery {
     return HoldDocuments(db);
   }
 
+  Status AnswerTooLarge() const {
+    return {
+        StatusCode::kInvalidArgument,
+        fmt::format("ERR the documents exceed {} bytes; lower LIMIT, or use RETURN or NOCONTENT",
+                    options_.bytes_max)};
+  }
+
   Status Lags() const {
     const IndexInfo info = index_.Describe();
     return {StatusCode::kBusy,
@@ -217,7 +218,7 @@ class LocalQuery {
 
   // The usual backpressure counts keys, so it lets a backlog of a few large documents persist.
   Status TooMuchChanged() {
-    if (options_.held == nullptr) index_.Urge(options_.deadline_ns);
+    if (options_.held == nullptr) index_.Urge(options_.patience.deadline_ns);
     return Lags();
   }
 
@@ -395,9 +396,11 @@ class LocalQuery {
   // million of them before it.
   Status HoldDocuments(const Db& db) {
     if (request_.no_content || request_.depth() == 0) return {};
+    // The changed documents are held too, although few of them may be returned.
+    const size_t bytes_max = options_.bytes_max + kChangedBytesMax;
     size_t bytes = 0;
     const auto hold = [&](std::string_view key, const Object* object) {
-      if (object == nullptr || !IsCovered(schema_, *object) || bytes > kAnswerBytesMax)
+      if (object == nullptr || !IsCovered(schema_, *object) || bytes > bytes_max)
         return void(held_.try_emplace(key));
       const bool by_cursor = options_.held == nullptr && object->has_body() &&
                              bytes + object->memory_bytes() > kMaxBytesAtOnce;
@@ -423,7 +426,7 @@ class LocalQuery {
         hold(key, db.Find(key));
       }
     }
-    return bytes > kAnswerBytesMax ? AnswerTooLarge() : Status();
+    return bytes > bytes_max ? AnswerTooLarge() : Status();
   }
 
   void Collect(const Matches& matches) {
@@ -454,11 +457,12 @@ class LocalQuery {
 
     size_t bytes = 0;
     for (Hit& hit : answer.hits) {
-      KIWI_ASSIGN_OR_RETURN(Content content, held_.at(hit.key).TakeContent(request_, hit, stop_));
+      KIWI_ASSIGN_OR_RETURN(
+          Content content, held_.at(hit.key).TakeContent(request_, hit, stop_, options_.bytes_max));
       const size_t before = bytes;
       for (const auto& field : content)
         bytes += sizeof(field) + field.first.size() + field.second.size();
-      if (bytes > kAnswerBytesMax) return AnswerTooLarge();
+      if (bytes > options_.bytes_max) return AnswerTooLarge();
       if (!stop_.Spend(bytes - before)) return stop_.status();
       hit.origin = answer.contents.size();
       answer.contents.push_back(std::move(content));
@@ -470,8 +474,8 @@ class LocalQuery {
   Index& index_;
   const Schema& schema_;
   const Request& request_;
-  const QueryOptions options_;
-  StopCheck stop_;
+  const QueryOptions& options_;
+  StopCheck& stop_;
   WantedFields wanted_;
 
   // As of the last Observe.
@@ -497,8 +501,8 @@ class LocalQuery {
 }  // namespace
 
 Result<Answer> RunLocalQuery(commands::KeyspaceView& access, Index& index, const Request& request,
-                             const QueryOptions& options, const std::atomic<int64_t>& stop_ns) {
-  return LocalQuery(&access, &index, request, options, stop_ns).Run();
+                             const QueryOptions& options, StopCheck& stop) {
+  return LocalQuery(&access, &index, request, options, &stop).Run();
 }
 
 }  // namespace kiwi::search

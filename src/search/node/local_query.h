@@ -10,7 +10,6 @@
 // Inside a transaction or a script, the thread holds all stripes throughout.
 #pragma once
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <vector>
@@ -20,13 +19,16 @@
 #include "keyspace/due_keys.h"
 #include "search/index/content.h"
 #include "search/index/hits.h"
+#include "search/index/stop_check.h"
 #include "search/language/request.h"
 #include "search/node/index.h"
+#include "search/node/permits.h"
 
 namespace kiwi::search {
 
 struct QueryOptions {
-  int64_t deadline_ns = 0;  // Monotonic. The query fails with kAborted if it works past it.
+  Patience patience = {};               // The query fails with kAborted if it works past its end.
+  size_t bytes_max = kContentBytesMax;  // For the documents of the answer.
   // Receives the keys that have expired since the last entry, as in any read. May be null.
   keyspace::DueKeys* due = nullptr;
   // The caller's access, if it holds all stripes. Its time is then that of the query.
@@ -45,9 +47,8 @@ struct Answer {
   SlotBits slots = {};                 // The slots that this shard served at the query's moment.
 };
 
-// Returns kBusy if the index is being built, lags too far, or has been dropped. The query also ends
-// at the monotonic time in `stop_ns`.
+// Returns kBusy if the index is being built, lags too far, or has been dropped.
 Result<Answer> RunLocalQuery(commands::KeyspaceView& access, Index& index, const Request& request,
-                             const QueryOptions& options, const std::atomic<int64_t>& stop_ns);
+                             const QueryOptions& options, StopCheck& stop);
 
 }  // namespace kiwi::search

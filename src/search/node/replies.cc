@@ -137,6 +137,15 @@ void ReplyIndexErrors(const IndexInfo& info, ReplyWriter& reply) {
 }  // namespace
 
 void ReplyAnswer(const Request& request, const Answer& answer, ReplyWriter& reply) {
+  // A buffer that grows step by step would hold a large page twice.
+  constexpr size_t kFramingBytes = 32;
+  size_t bytes = 0;
+  for (const Hit& hit : answer.hits) bytes += hit.key.size() + 4 * kFramingBytes;
+  for (const Content& content : answer.contents) {
+    for (const auto& [field, value] : content) bytes += field.size() + value.size() + kFramingBytes;
+  }
+  if (!reply.discards()) reply.buffer().reserve(reply.buffer().size() + bytes);
+
   const size_t parts =
       size_t{1} + request.with_scores + request.with_sort_keys + !request.no_content;
   if (!reply.resp3()) {

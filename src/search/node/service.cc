@@ -15,6 +15,8 @@ using health::Severity;
 
 constexpr char kCrashFileName[] = "index-crash";
 constexpr int64_t kStopGraceNs = 1'000'000'000;
+// The busy_version of a query that waits for a permit instead of its index.
+constexpr uint64_t kLacksPermit = UINT64_MAX;
 
 constexpr health::Kind kIndexLoading = {"index-loading", Severity::kUnavailable, health::kUnready,
                                         "wait, or drop the index with FT.DROPINDEX"};
@@ -66,6 +68,7 @@ void Service::Tick() {
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
   if (!indexes->empty() && !(indexer_.running() && merger_.running())) WakeThreads();
   for (const std::shared_ptr<Index>& index : *indexes) index->ResumeAll();
+  permits_.Tick(stop_ns_ == INT64_MAX ? SystemClock().MonotonicNs() : INT64_MAX);
 }
 
 // --- the applier ---
@@ -118,8 +121,18 @@ std::vector<std::string> Service::Names() const {
   return names;
 }
 
-Result<Answer> Service::Search(Index& index, const Request& request, QueryOptions options) {
-  Result<Answer> answer = RunLocalQuery(access_, index, request, options, stop_ns_);
+Result<Answer> Service::Search(Index& index, const Request& request, const QueryOptions& options) {
+  QueryPermits::Claim claim(&permits_, options.patience.since_ns);
+  StopCheck stop([&] {
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    return now_ns >= stop_ns_ || options.patience.EndedAt(now_ns) ||
+           (options.held == nullptr && !claim.Extend());
+  });
+  Result<Answer> answer = RunLocalQuery(access_, index, request, options, stop);
+  if (claim.refused()) {
+    if (options.busy_version != nullptr) *options.busy_version = kLacksPermit;
+    answer = Status(StatusCode::kBusy, std::string(stop.status().message()));
+  }
   if (answer.status().code() != StatusCode::kBusy || stop_ns_ == INT64_MAX) return answer;
   return Status(StatusCode::kUnavailable, std::string(answer.status().message()));
 }
@@ -138,8 +151,13 @@ Result<IndexInfo> Service::Describe(Index& index, const QueryOptions& options) {
   return all.ok() || info.building() ? Result<IndexInfo>(std::move(info)) : all.status();
 }
 
-void Service::Await(Index& index, uint64_t version, std::function<void()> resume) {
-  index.Await(version, std::move(resume));
+void Service::Await(Index& index, uint64_t version, const Patience& patience,
+                    std::function<void()> resume) {
+  if (version == kLacksPermit) {
+    permits_.Await(patience, std::move(resume));
+  } else {
+    index.Await(version, std::move(resume));
+  }
   if (stop_ns_ != INT64_MAX) Tick();  // No later Tick is sure to come.
 }
 

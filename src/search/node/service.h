@@ -24,6 +24,7 @@
 #include "search/node/indexer.h"
 #include "search/node/local_query.h"
 #include "search/node/merger.h"
+#include "search/node/permits.h"
 
 namespace kiwi::search {
 
@@ -49,14 +50,15 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   std::vector<std::string> Names() const;
   // Runs a query whose schema is the index's. The message of an error is the reply for the client.
   // After kBusy, the caller may wait with Await, and must then Find the index again.
-  Result<Answer> Search(Index& index, const Request& request, QueryOptions options);
+  Result<Answer> Search(Index& index, const Request& request, const QueryOptions& options);
   // Counts the documents exactly, like a query. During a long build it reports the progress
   // instead. Errors are those of Search.
   Result<IndexInfo> Describe(Index& index, const QueryOptions& options);
 
-  // Calls `resume` when a query that got kBusy should try again, and at the next Tick at the
-  // latest. `version` comes from QueryOptions::busy_version. See Index::Await.
-  void Await(Index& index, uint64_t version, std::function<void()> resume);
+  // Calls `resume` when a query that got kBusy should try again, and at the latest at the
+  // first Tick after its patience has ended. `version` comes from QueryOptions::busy_version.
+  void Await(Index& index, uint64_t version, const Patience& patience,
+             std::function<void()> resume);
 
   // Only the health thread may call this.
   void CheckConditions(health::ConditionList& out);
@@ -79,6 +81,7 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   Catalog catalog_;
   Merger merger_;
   Indexer indexer_;
+  QueryPermits permits_;
   std::atomic<bool> started_{false};
   std::atomic<int64_t> stop_ns_{INT64_MAX};  // When queries must end, because of a shutdown.
 

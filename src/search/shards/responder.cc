@@ -51,7 +51,9 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
         self_(self),
         request_(std::move(request)),
         reply_(std::move(reply)),
-        deadline_ns_(owner->local_.clock->MonotonicNs() + request_.timeout_ms * kNsPerMs) {}
+        patience_{.since_ns = owner->local_.clock->MonotonicNs()} {
+    patience_.deadline_ns = patience_.since_ns + request_.timeout_ms * kNsPerMs;
+  }
 
   void Schedule() {
     if (!owner_.channel_.TryPush(this, request_.priority, scheduler::Affinity::kWorkerOnly))
@@ -87,7 +89,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   const Jobs::iterator self_;
   const ShardRequest request_;
   const shards::Bus::Reply reply_;
-  const int64_t deadline_ns_;
+  Patience patience_;
   bool fresh_ = false;
   bool clock_advanced_ = false;
   shards::SlotSet slots_;
@@ -114,10 +116,10 @@ void ShardResponder::Job::Run() {
   keyspace::DueKeys due = path.reads.NewDueKeys();
   uint64_t version = 0;
   const Result<std::string> body =
-      Read(*index, {.deadline_ns = deadline_ns_, .due = &due, .busy_version = &version});
+      Read(*index, {.patience = patience_, .due = &due, .busy_version = &version});
   if (body.status().code() == StatusCode::kBusy &&
-      owner_.local_.clock->MonotonicNs() < deadline_ns_)
-    return service_.Await(*index, version, [this] { Schedule(); });
+      !patience_.EndedAt(owner_.local_.clock->MonotonicNs()))
+    return service_.Await(*index, version, patience_, [this] { Schedule(); });
   if (!body.ok()) return Fail(body.status());
   if (!due.any() || clock_advanced_ || node_.storage_failed()) return Succeed(*body, 0);
 

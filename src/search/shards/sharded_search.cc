@@ -2,6 +2,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <utility>
 
@@ -31,6 +32,7 @@ struct ShardedSearch::Call {
       : gather(std::move(request), begin_ms, std::move(held_bytes)) {}
 
   Gather gather;
+  std::function<bool()> abandoned;        // Valid only while the call is suspended.
   commands::DetachedCall::Resume resume;  // Set while the call is suspended.
 };
 
@@ -91,6 +93,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     request.priority = PriorityOfClient(*ctx.session);
     call =
         std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
+    call->abandoned = ctx.detached->abandoned;
     ctx.detached->state = call;
   }
   if (const std::optional<Status>& outcome = call->gather.outcome()) {
@@ -123,6 +126,7 @@ void ShardedSearch::Advance(const CallRef& call) {
     if (!call->resume) return;
     Gather& gather = call->gather;
     if (stopped_) gather.Fail("TRYAGAIN this node is shutting down");
+    if (call->abandoned()) gather.Fail("ERR the client has closed the connection");
     if (!timer_.running()) gather.Fail("ERR cannot start a thread (see ulimit -u)");
     sends = gather.Advance(local_.NowMs(), state->directory, [this](shards::ShardId shard) {
       return local_.router->LeaderOf(shard).value_or(shards::NodeInfo()).id;
