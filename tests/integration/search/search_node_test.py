@@ -421,7 +421,7 @@ def test_a_build_pauses_while_the_container_is_short_of_memory():
 
     def set_limit(size):
         for name in ("memory.max", "memory/memory.limit_in_bytes"):
-            pathlib.Path(f"/proc/{node.process.pid}/root/sys/fs/cgroup/{name}").write_text(str(size))
+            pathlib.Path(f"/proc/{node.process.pid}/root", "sys/fs/cgroup", name).write_text(str(size))
 
     with node.client() as client:
         fill(client, 10)
