@@ -40,6 +40,9 @@ bool NeedsGraph(const Field& field, const FieldIndex& index) {
          (vectors >= 10'000 || (vectors >= 1'000 && index.floats.size() >= 1'000'000));
 }
 
+// Returns the mean size of a node's links on all levels, in words of four bytes.
+size_t LinkWords(const Field& field) { return 2 * size_t{field.vector.m} + 4; }
+
 }  // namespace
 
 // The form of vectors in a graph. A quantized row has a scale, its squared length, and the codes.
@@ -288,11 +291,22 @@ size_t Graphs::EstimateBytes(const Schema& schema, const Segment& segment) {
     if (!NeedsGraph(schema.fields[i], index)) continue;
     // The links exist twice while they are copied, and hnswlib has a lock and a label for each
     // node.
-    const size_t links = 2 * schema.fields[i].vector.m + 4;
+    const size_t links = LinkWords(schema.fields[i]);
     const size_t words = RowFormat::RowSize(index.dimensions) + 2 * links + 32;
     bytes += index.entry_docs.size() * words * sizeof(float);
   }
   return bytes;
+}
+
+size_t Graphs::FinalBytes(const Schema& schema, const Segment& segment) {
+  size_t words = 0;
+  for (size_t i = 0; i < schema.fields.size(); ++i) {
+    const Field& field = schema.fields[i];
+    if (field.type != FieldType::kVector || !field.vector.hnsw) continue;
+    const FieldIndex& index = segment.field(i);
+    words += index.entry_docs.size() * (RowFormat::RowSize(index.dimensions) + LinkWords(field));
+  }
+  return words * sizeof(float);
 }
 
 Result<std::shared_ptr<const Graphs>> Graphs::Build(const Schema& schema, const Segment& segment,

@@ -21,6 +21,9 @@ class Graphs {
   // Estimates the memory that Build needs. Returns 0 if the segment needs no graph, because no
   // HNSW field has enough vectors in it.
   static size_t EstimateBytes(const Schema& schema, const Segment& segment);
+  // Estimates the memory that the segment's vectors take in finished graphs, even if they are still
+  // too few for one. So merging segments does not change the sum.
+  static size_t FinalBytes(const Schema& schema, const Segment& segment);
   // Takes about a millisecond for each vector. Fails if it is stopped, or if memory runs out.
   static Result<std::shared_ptr<const Graphs>> Build(const Schema& schema, const Segment& segment,
                                                      StopCheck& stop);

@@ -28,16 +28,15 @@ void RemoveEmptyParts(View* view) {
 
 // --- Part ---
 
-Part::Part(std::shared_ptr<const Segment> built) : segment(std::move(built)) {
+Part::Part(const Schema& schema, std::shared_ptr<const Segment> built)
+    : segment(std::move(built)),
+      bytes(segment->memory_bytes() + Graphs::FinalBytes(schema, *segment)) {
   auto bits = std::make_shared<SlotBits>();
   for (DocId doc = 0; doc < segment->size(); ++doc) bits->set(segment->slot(doc));
   slots = std::move(bits);
 }
 
-size_t Part::live_bytes() const {
-  const size_t bytes = segment->memory_bytes() + (graphs != nullptr ? graphs->memory_bytes() : 0);
-  return live() == 0 ? 0 : bytes / segment->size() * live();
-}
+size_t Part::live_bytes() const { return live() == 0 ? 0 : bytes / segment->size() * live(); }
 
 void Part::Kill(const std::vector<DocId>& docs) {
   if (docs.empty()) return;
@@ -194,7 +193,7 @@ void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
     }
     part.Kill(replaced);
   }
-  if (segment != nullptr) next.emplace_back(std::move(segment));
+  if (segment != nullptr) next.emplace_back(*schema_, std::move(segment));
   RemoveEmptyParts(&next);
 
   std::shared_ptr<const View> old;
@@ -243,7 +242,7 @@ std::shared_ptr<const View> Index::view() const {
 }
 
 void Index::Replace(uint64_t epoch, const View& sources, std::shared_ptr<const Segment> merged) {
-  Part result(std::move(merged));
+  Part result(*schema_, std::move(merged));
   MutexLock editing(edit_mu_);
   View next = *view();
   std::vector<DocId> died;

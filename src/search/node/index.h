@@ -36,7 +36,7 @@ using SlotBits = std::bitset<kSlotCount>;
 
 // A segment in one view. Copies are cheap, and share what they point to.
 struct Part {
-  explicit Part(std::shared_ptr<const Segment> built);
+  Part(const Schema& schema, std::shared_ptr<const Segment> built);
 
   SegmentView view() const { return {segment.get(), dead.get(), graphs.get()}; }
   bool IsDead(DocId doc) const { return dead != nullptr && dead->Has(doc); }
@@ -47,6 +47,9 @@ struct Part {
   void Kill(const std::vector<DocId>& docs);
 
   std::shared_ptr<const Segment> segment;
+  // Includes the graphs before they exist. Otherwise a new graph would make a full cache evict, and
+  // the merge that follows would discard the graph, again and again.
+  size_t bytes = 0;
   std::shared_ptr<const SlotBits> slots;  // The slots of all documents.
   std::shared_ptr<const Graphs> graphs;   // May be null.
   std::shared_ptr<const Bitmap> dead;     // Null if no document is dead.

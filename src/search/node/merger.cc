@@ -160,7 +160,6 @@ bool Merger::BuildGraphs(Index& index) {
   Result<std::shared_ptr<const Graphs>> graphs = Graphs::Build(*index.schema(), *segment, stop);
   if (!graphs.ok()) return stop.stopped();
   index.Attach(*segment, *graphs);
-  catalog_.ChargeMemory();
   return true;
 }
 

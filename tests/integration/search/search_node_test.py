@@ -532,6 +532,15 @@ def test_indexes_count_for_maxmemory(node, client):
     assert 0 < len(documents) == total
 
 
+def test_a_graph_is_charged_before_it_is_built(client):
+    vectors, links = 1000, 2 * 64
+    client.pipeline([("HSET", f"d:{i}", "v", struct.pack("2f", i, 1)) for i in range(vectors)])
+    ok(client.command("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 8, "TYPE", "FLOAT32", "DIM", 2,
+                      "DISTANCE_METRIC", "L2", "M", links // 2))
+    settle(client)
+    assert stat(client, "used_memory_indexes") > vectors * links * 4
+
+
 def test_a_returned_document_counts_as_used(client):
     client.pipeline([("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu", "lfu-log-factor", 0), CREATE,
                      ("HSET", "d:1", "t", "a"), ("HSET", "d:2", "t", "b")])

@@ -297,6 +297,9 @@ TEST_F(GraphTest, FindsMostNeighboursDespiteFilterAndOutlier) {
   const size_t estimate = Graphs::EstimateBytes(*schema_, *segment_);
   EXPECT_LT(graphs_->memory_bytes(), estimate);
   EXPECT_GT(graphs_->memory_bytes(), estimate / 2);
+  const size_t charged = Graphs::FinalBytes(*schema_, *segment_);
+  EXPECT_LT(graphs_->memory_bytes(), charged * 5 / 4);
+  EXPECT_GT(graphs_->memory_bytes(), charged * 3 / 4);
 
   size_t found = 0;
   for (int i = 0; i < 10; ++i) {
