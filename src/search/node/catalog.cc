@@ -83,7 +83,8 @@ Catalog::Entry Catalog::Open(std::string_view name, keyspace::Records::Text defi
   }
   KIWI_LOG(kError, "a search index is disabled index=\"{}\" reason=\"{}\"", name, why);
   entry.disabled = {StatusCode::kUnavailable,
-                    "ERR the index " + std::string(name) + " is disabled, because " + why};
+                    "ERR the index " + std::string(name) + " is disabled, because " + why +
+                        "; drop the index, or restart the node to try again"};
   entry.index->SetFault(entry.disabled);
   return entry;
 }

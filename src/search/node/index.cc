@@ -82,6 +82,11 @@ void Index::Restart() {
   Discard();
 }
 
+void Index::NoteLoading() {
+  MutexLock lock(mu_);
+  if (!built_) cause_ = Cause::kLoading;
+}
+
 void Index::Drop() {
   {
     MutexLock lock(mu_);
@@ -119,8 +124,12 @@ std::shared_ptr<const View> Index::Install(View view) {
 
 Index::State Index::Observe(size_t queued_max, int64_t now_ms) const {
   MutexLock lock(mu_);
-  State state{
-      .fault = fault_, .built = built_, .dropped = dropped_, .version = version_, .view = view_};
+  State state{.fault = fault_,
+              .built = built_,
+              .dropped = dropped_,
+              .cause = cause_,
+              .version = version_,
+              .view = view_};
   if (queued_.size() + taken_.size() > queued_max) return state;
   std::vector<std::string> keys(queued_.begin(), queued_.end());
   keys.insert(keys.end(), taken_.begin(), taken_.end());
@@ -208,6 +217,7 @@ void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
     Finish(std::exchange(taken_, {}));  // These keys have been queued again meanwhile.
     NoteRejected(work);
     built_ = work.scan.ended();
+    if (built_) cause_ = Cause::kRestarted;
     ++version_;
     published_ns_ = SystemClock().MonotonicNs();
   }

@@ -107,11 +107,18 @@ struct IndexInfo {
 // The class is thread-safe. Its locks are taken after stripe locks.
 class Index {
  public:
+  // Why the index is being built, or would be.
+  enum class Cause : uint8_t {
+    kCreated,    // FT.CREATE on a running node. Only this build pauses for maxmemory.
+    kLoading,    // The node has started or caught up, and is not ready without the index.
+    kRestarted,  // The index has been built before.
+  };
   // The index as a query sees it at one moment.
   struct State {
     Status fault;  // The error for queries, if the index cannot answer them.
     bool built = false;
     bool dropped = false;
+    Cause cause = Cause::kCreated;
     uint64_t version = 0;  // For Await.
     std::shared_ptr<const View> view = {};
     std::optional<std::vector<std::string>> queued = {};  // Unset if there are too many.
@@ -139,6 +146,8 @@ class Index {
   bool Queue(uint16_t slot, std::string_view key) KIWI_EXCLUDES(mu_);
   // Discards the view and the queue, so that the index is built again.
   void Restart() KIWI_EXCLUDES(mu_);
+  // Makes Cause::kLoading the cause of the current build, if there is one.
+  void NoteLoading() KIWI_EXCLUDES(mu_);
   // Discards the view and the queue for good. Queue must not be called afterwards.
   void Drop() KIWI_EXCLUDES(mu_);
 
@@ -218,6 +227,7 @@ class Index {
   ScanPosition scan_ KIWI_GUARDED_BY(mu_);
   bool built_ KIWI_GUARDED_BY(mu_) = false;
   bool dropped_ KIWI_GUARDED_BY(mu_) = false;
+  Cause cause_ KIWI_GUARDED_BY(mu_) = Cause::kCreated;
   uint64_t version_ KIWI_GUARDED_BY(mu_) = 0;
   Status fault_ KIWI_GUARDED_BY(mu_);
   IndexInfo failures_ KIWI_GUARDED_BY(mu_);  // Only the fields about failures are set.

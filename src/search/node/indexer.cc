@@ -220,10 +220,14 @@ Status Indexer::CheckMemory(const Index& index) {
                                             " has paused, because " + std::string(why));
   };
   const auto limit = static_cast<uint64_t>(keyspace_.Get(&keyspace::KeyspaceOptions::maxmemory));
-  if (limit != 0 && keyspace_.charged_bytes() > limit + limit / 4)
-    return stopped("the keys and indexes exceed maxmemory by a quarter");
+  if (limit != 0 && keyspace_.charged_bytes() > limit + limit / 4 &&
+      index.state().cause == Index::Cause::kCreated) {
+    return stopped(
+        "the keys and indexes exceed maxmemory by a quarter; drop the index, or raise maxmemory");
+  }
   if (const int64_t now_ns = SystemClock().MonotonicNs(); now_ns >= room_until_ns_) {
-    if (!MachineHasRoom(kBatchBytes)) return stopped("the machine is short of memory");
+    if (!MachineHasRoom(kBatchBytes))
+      return stopped("the machine is short of memory; drop the index, or add memory");
     room_until_ns_ = now_ns + kMemoryCheckTime.count();
   }
   return {};

@@ -20,19 +20,20 @@ constexpr uint64_t kLacksPermit = UINT64_MAX;
 
 constexpr health::Kind kIndexLoading = {"index-loading", Severity::kUnavailable, health::kUnready,
                                         "wait, or drop the index with FT.DROPINDEX"};
-constexpr health::Kind kIndexBuilding = {"index-building", Severity::kWarning, health::kNoEffect,
-                                         "wait; FT.INFO shows the progress"};
-constexpr health::Kind kIndexFailed = {
-    "index-failed", Severity::kDegraded, health::kNoEffect,
-    "free memory if it is short; otherwise drop the index, or restart the node to try again"};
+constexpr health::Kind kIndexBuilding = {"index-building", Severity::kDegraded, health::kNoEffect,
+                                         "wait, unless index-failed holds too"};
+// Its message is the error of the queries, which names the remedy for its cause.
+constexpr health::Kind kIndexFailed = {"index-failed", Severity::kDegraded, health::kNoEffect,
+                                       "FT.DROPINDEX drops an index and keeps its keys"};
 
-// Describes the build of the first index that is neither built nor failed.
-std::string DescribeBuild(const Indexes& indexes) {
+// Describes the first build whose cause is, or is not, Cause::kLoading. It may have paused.
+std::string DescribeBuild(const Indexes& indexes, bool loading) {
   for (const std::shared_ptr<Index>& index : indexes) {
     const Index::State state = index->state();
-    if (state.built || state.dropped || !state.fault.ok()) continue;
-    return fmt::format("queries wait for the search index {}, of which {} % are built",
-                       index->name(), index->Describe().scanned_slots * 100 / kSlotCount);
+    if (state.built || state.dropped || (state.cause == Index::Cause::kLoading) != loading)
+      continue;
+    return fmt::format("queries need the search index {}, of which {} % are built", index->name(),
+                       index->Describe().scanned_slots * 100 / kSlotCount);
   }
   return {};
 }
@@ -52,7 +53,6 @@ Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
 
 void Service::Start() {
   catalog_.FreeDropped();
-  NoteLoading();
   started_ = true;
   if (!catalog_.enabled()->empty()) WakeThreads();
 }
@@ -75,7 +75,9 @@ void Service::Tick() {
 
 void Service::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
   if (!name.starts_with(commands::kIndexRecords)) return;
-  catalog_.Follow(name.substr(commands::kIndexRecords.size()));
+  name.remove_prefix(commands::kIndexRecords.size());
+  catalog_.Follow(name);
+  if (const auto index = catalog_.Find(name); index && catching_up_) index->NoteLoading();
   OnCatalogChanged();
 }
 
@@ -84,7 +86,8 @@ void Service::OnRecordsReplaced() {
   catalog_.FollowAll();
   if (!had_any && catalog_.empty()) return;
   OnDocumentsReplaced();
-  NoteLoading();
+  for (const auto indexes = catalog_.enabled(); const std::shared_ptr<Index>& index : *indexes)
+    index->NoteLoading();
 }
 
 void Service::OnCatalogChanged() {
@@ -163,26 +166,11 @@ void Service::Await(Index& index, uint64_t version, const Patience& patience,
 
 // --- health and statistics ---
 
-void Service::NoteLoading() {
-  const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
-  MutexLock lock(mu_);
-  loading_.assign(indexes->begin(), indexes->end());
-}
-
 void Service::CheckConditions(health::ConditionList& out) {
-  Indexes loading;
-  {
-    MutexLock lock(mu_);
-    std::erase_if(loading_, [&loading](const std::weak_ptr<Index>& weak) {
-      std::shared_ptr<Index> index = weak.lock();
-      if (index == nullptr || index->state().built) return true;
-      loading.push_back(std::move(index));
-      return false;
-    });
-  }
+  catching_up_ = !out.found().ready();
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
-  const bool unready = out.Check(kIndexLoading, DescribeBuild(loading));
-  out.Check(kIndexBuilding, unready ? "" : DescribeBuild(*indexes), {.after_ms = 1000});
+  out.Check(kIndexLoading, DescribeBuild(*indexes, /*loading=*/true));
+  out.Check(kIndexBuilding, DescribeBuild(*indexes, /*loading=*/false), {.after_ms = 1000});
   Status fault = catalog_.disabled();
   for (const std::shared_ptr<Index>& index : *indexes) {
     if (fault.ok()) fault = index->state().fault;

@@ -12,7 +12,6 @@
 
 #include "base/health/conditions.h"
 #include "base/metrics/report.h"
-#include "base/mutex.h"
 #include "base/status.h"
 #include "commands/core/server_view.h"
 #include "keyspace/change.h"
@@ -74,7 +73,6 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
 
   void OnCatalogChanged();
   void WakeThreads();
-  void NoteLoading() KIWI_EXCLUDES(mu_);
 
   keyspace::Keyspace& keyspace_;
   commands::KeyspaceView& access_;
@@ -84,10 +82,9 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   QueryPermits permits_;
   std::atomic<bool> started_{false};
   std::atomic<int64_t> stop_ns_{INT64_MAX};  // When queries must end, because of a shutdown.
-
-  Mutex mu_;
-  // The indexes that have not been built since a start or a snapshot. The node is not ready yet.
-  std::vector<std::weak_ptr<Index>> loading_ KIWI_GUARDED_BY(mu_);
+  // Holds until a check of the conditions finds the node ready apart from its indexes. An index
+  // that appears meanwhile may be one that the other nodes have built long ago.
+  std::atomic<bool> catching_up_{true};
 };
 
 }  // namespace kiwi::search

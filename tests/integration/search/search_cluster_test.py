@@ -1,6 +1,8 @@
 """Search on three nodes: followers, snapshots, a change of the leader, and the upgrade from version 0.9."""
+import signal
+
 from testing import paths
-from testing.cluster import STEADY, wait_equal
+from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.resp import error_of, ok
 from testing.upgrades import feature_level, restart_with
 from testing.wait import wait_until
@@ -40,6 +42,31 @@ def test_every_node_finds_what_any_node_has_acknowledged(start_cluster):
     ok(second.command("FT.DROPINDEX", "i", "DD"))
     assert first.command("KEYS", "d:*") == [] and first.command("FT._LIST") == [b"new"]
     wait_equal([first, second])
+
+
+def test_a_node_is_not_ready_without_the_indexes_that_it_has_caught_up_on(start_cluster):
+    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "fault.file-layer": "no"})
+    leader, (running, restarted) = cluster.leader(), cluster.followers()
+    wait_until("the node is ready", lambda: running.status()["ready"] == "yes")
+    restarted.stop()
+    ok(running.command("FAULT.INJECT", "stalled-indexer"))
+    ok(leader.command(*CREATE))
+    wait_condition(running, "index-building")
+    assert running.status()["ready"] == "yes"
+
+    # The node must not learn of the index before its indexer is stalled.
+    for server in (leader, running):
+        server.process.send_signal(signal.SIGSTOP)
+    try:
+        restarted.start(wait=False)
+        wait_until("the indexer is stalled", lambda: isinstance(restarted.ask("FAULT.INJECT", "stalled-indexer"), int))
+    finally:
+        for server in (leader, running):
+            server.process.send_signal(signal.SIGCONT)
+    wait_condition(restarted, "index-loading")
+    assert restarted.status()["ready"] == "no" and "index-loading" not in running.conditions()
+    ok(restarted.command("FAULT.CLEAR"))
+    wait_until("the node is ready", lambda: restarted.status()["ready"] == "yes")
 
 
 def test_search_waits_for_the_last_node_of_version_0_9(start_cluster, pytestconfig):

@@ -425,11 +425,15 @@ def test_a_build_pauses_while_the_container_is_short_of_memory():
 
     with node.client() as client:
         fill(client, 10)
+        wait_until("the node is ready", lambda: node.status()["ready"] == "yes")
         set_limit(1 << 20)
         ok(client.command(*CREATE))
         wait_condition(node, "index-failed")
-        assert error_of(client.command("FT.SEARCH", "i", "*")).endswith("the machine is short of memory")
+        assert "the machine is short of memory" in error_of(client.command("FT.SEARCH", "i", "*"))
+        assert node.status()["ready"] == "yes"
         ok(client.command("HSET", "d:new", "t", "a"))
+        ok(client.command("DEBUG", "RELOAD"))
+        assert node.status()["ready"] == "no"  # Although the build is still paused.
         set_limit(1 << 40)
         settle(client)
         assert count(client) == 11
@@ -521,7 +525,8 @@ def test_indexes_count_for_maxmemory(node, client):
     keys = int(info(client, "memory")["used_memory_dataset"])
     client.pipeline([("CONFIG", "SET", "maxmemory", keys + 20_000), CREATE])
     wait_condition(node, "index-failed")
-    assert error_of(client.command("FT.SEARCH", "i", "*")).startswith("OOM the build of the index i has paused")
+    refusal = error_of(client.command("FT.SEARCH", "i", "*"))
+    assert refusal.startswith("OOM the build of the index i has paused") and refusal.endswith("or raise maxmemory")
     wait_until("writes fail, although the keys alone would fit", lambda: "OOM" in client.command("SET", "k", 1))
     ok(client.command("CONFIG", "SET", "maxmemory-policy", "allkeys-random"))
     wait_until("eviction makes room", lambda: client.command("SET", "k", 1) == "OK" and
@@ -530,6 +535,20 @@ def test_indexes_count_for_maxmemory(node, client):
     documents, (total,) = client.pipeline([("MULTI",), ("KEYS", "d:*"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0),
                                            ("EXEC",)])[-1]
     assert 0 < len(documents) == total
+
+
+@pytest.mark.parametrize("checkpoint", [False, True], ids=["log", "checkpoint"])
+def test_a_restart_builds_the_indexes_beyond_maxmemory(node, checkpoint):
+    with node.client() as client:
+        fill(client, MANY, size=100)
+        ok(client.command(*CREATE))
+        node.args["maxmemory"] = int(info(client, "memory")["used_memory_dataset"])
+        if checkpoint:
+            ok(client.command("RAFT.CHECKPOINT"))
+    node.stop()
+    node.start()
+    assert count(node) == MANY
+    wait_until("writes fail instead", lambda: "OOM" in node.command("SET", "k", 1))
 
 
 def test_a_graph_is_charged_before_it_is_built(client):
