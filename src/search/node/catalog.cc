@@ -130,17 +130,15 @@ std::vector<std::string> Catalog::Names() const {
 
 // Goes backwards from the key through the sorted prefixes. After one that does not match, only the
 // beginning that it shares with the key can still have a match.
-bool Catalog::Queue(uint16_t slot, std::string_view key) {
-  bool restarted = false;
+void Catalog::ForEachCovering(std::string_view key, FunctionRef<void(Index&)> visit) const {
   for (auto next = by_prefix_.upper_bound(key); next != by_prefix_.begin();) {
     const auto& [prefix, index] = *--next;
     if (key.starts_with(prefix)) {
-      restarted |= index->Queue(slot, key);
+      visit(*index);
     } else if (next != by_prefix_.begin()) {
       next = by_prefix_.upper_bound({key.begin(), std::ranges::mismatch(key, prefix).in1});
     }
   }
-  return restarted;
 }
 
 std::shared_ptr<const Indexes> Catalog::enabled() const {

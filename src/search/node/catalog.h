@@ -10,6 +10,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "keyspace/keyspace.h"
@@ -42,9 +43,8 @@ class Catalog {
   std::shared_ptr<Index> Find(std::string_view name) const;
   std::vector<std::string> Names() const;  // Sorted.
   bool empty() const { return by_name_.empty(); }
-  // Queues the key in each index that covers it. Its stripe must be held exclusively. Returns true
-  // if a build has restarted.
-  bool Queue(uint16_t slot, std::string_view key);
+  // Visits each enabled index once for each of its prefixes that the key has.
+  void ForEachCovering(std::string_view key, FunctionRef<void(Index&)> visit) const;
 
   // --- these need no stripe ---
   // Returns the indexes that can be built, which are all but the disabled ones.

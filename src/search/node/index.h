@@ -7,6 +7,7 @@
 
 #include <atomic>
 #include <bitset>
+#include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -78,6 +79,7 @@ struct Backlog {
 // How far a build has scanned the keys: all slots below `slot`, and that slot up to `cursor`.
 struct ScanPosition {
   bool ended() const { return slot == kSlotCount; }
+  auto operator<=>(const ScanPosition&) const = default;
 
   uint32_t slot = 0;
   uint64_t cursor = 0;  // Of Db::Scan.
@@ -142,7 +144,7 @@ class Index {
 
   // --- for the applier, which holds the key's stripe, or all stripes, exclusively ---
   // Queues a changed key, unless the scan has yet to reach it. If the queues have grown too large,
-  // restarts the build instead, and returns true.
+  // restarts the build instead, and returns true. The scan may call this too, under its stripe.
   bool Queue(uint16_t slot, std::string_view key) KIWI_EXCLUDES(mu_);
   // Discards the view and the queue, so that the index is built again.
   void Restart() KIWI_EXCLUDES(mu_);

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <map>
 #include <memory>
 #include <string>
 #include <utility>
@@ -36,6 +37,9 @@ constexpr uint64_t kBacklogKeysMax = 256;
 constexpr nanoseconds kGiveWayTimeMax = milliseconds(100);
 constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 
+// At time 0, nothing has expired.
+keyspace::Db StoredKeys(keyspace::Keyspace& keyspace) { return {keyspace, 0, {}}; }
+
 bool IsUrgent(const Backlog& backlog) {
   const int64_t until_ns = backlog.urgent_until_ns;
   return until_ns != 0 && SystemClock().MonotonicNs() < until_ns;
@@ -44,73 +48,31 @@ bool IsUrgent(const Backlog& backlog) {
 }  // namespace
 
 // The documents that the indexer copies out of the keyspace for one segment.
-class Indexer::Batch {
- public:
-  Batch(keyspace::Keyspace* keyspace, Index* index, Index::Work* work)
-      : keyspace_(*keyspace), index_(*index), work_(*work) {}
+struct Indexer::Batch {
+  size_t size() const { return documents.size() + failures; }
 
-  // Reads the queued keys, and removes from the work those for which the batch has no room.
-  void ReadKeys() {
-    size_t read = 0;
-    for (; read < work_.keys.size() && !full(); ++read) {
-      const std::string& key = work_.keys[read];
-      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
-                                      keyspace::LockMode::kShared);
-      if (const keyspace::Object* const object = StoredKeys().FindNoTouch(key)) Add(*object);
-    }
-    work_.keys.resize(read);
-  }
-
-  // Continues the scan. Its keys differ from the queued ones, which it had passed before.
-  void Scan() {
-    ScanPosition& at = work_.scan;
-    for (size_t steps = 0; !at.ended() && steps < kBatchScanSteps && !full(); ++steps) {
-      const auto slot = static_cast<uint16_t>(at.slot);
-      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
-                                      keyspace::LockMode::kShared);
-      const auto visit = [&](const keyspace::Object& object) {
-        ++steps;
-        Add(object);
-      };
-      at.cursor = StoredKeys().Scan(at.cursor, kKeysPerHold, visit, slot);
-      if (at.cursor == 0) ++at.slot;
-      index_.NoteScan(work_);
-    }
-  }
-
-  const std::vector<Document>& documents() const { return documents_; }
-  uint64_t failures() const { return failures_; }
-
- private:
-  bool full() const {
-    return documents_.size() + failures_ >= kBatchDocuments || bytes_ >= kBatchBytes;
-  }
-  // At time 0, nothing has expired.
-  keyspace::Db StoredKeys() const { return {keyspace_, 0, {}}; }
-
-  void Add(const keyspace::Object& object) {
-    if (!IsCovered(*index_.schema(), object)) return;
+  // Requires the object's stripe. Returns the bytes that it has copied.
+  size_t Add(const keyspace::Object& object, const std::string& crash_path) {
+    if (!IsCovered(*index->schema(), object)) return 0;
+    const CrashNote note(crash_path, index->name());
     if (fault::PoisonEnabled() && object.key().starts_with("index-poison:")) [[unlikely]] {
       const std::string_view poison = object.key().substr(object.key().find("poison:"));
       fault::RunPoison({&poison, 1});
     }
-    Result<Document> document = CopyDocument(*index_.schema(), object, /*now_ms=*/0);
-    if (!document.ok()) {
-      ++failures_;
-      if (object.has_expiring_fields())
-        work_.rejected.emplace_back(object.key(), DueMs(object, /*now_ms=*/0));
-      return index_.NoteFailure(object.key(), document.status());
-    }
-    bytes_ += document->memory_bytes();
-    documents_.push_back(std::move(*document));
+    Result<Document> document = CopyDocument(*index->schema(), object, /*now_ms=*/0);
+    if (document.ok()) return documents.emplace_back(std::move(*document)).memory_bytes();
+    ++failures;
+    if (object.has_expiring_fields())
+      work.rejected.emplace_back(object.key(), DueMs(object, /*now_ms=*/0));
+    index->NoteFailure(object.key(), document.status());
+    return 0;
   }
 
-  keyspace::Keyspace& keyspace_;
-  Index& index_;
-  Index::Work& work_;
-  std::vector<Document> documents_;
-  size_t bytes_ = 0;
-  uint64_t failures_ = 0;
+  Index* index = nullptr;
+  Index::Work work;
+  std::vector<Document> documents = {};
+  uint64_t failures = 0;
+  size_t last_step = 0;  // The step of the scan that last came to this batch.
 };
 
 Indexer::Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger)
@@ -124,7 +86,9 @@ void Indexer::Queue(uint16_t slot, std::string_view key) {
   if (key.size() > kIndexedBytesMax || fault::g_stale_index) return;
   const Backlog& backlog = catalog_.backlog();
   const uint64_t queued = backlog.queued;
-  if (catalog_.Queue(slot, key)) Wake();
+  catalog_.ForEachCovering(key, [&](Index& index) {
+    if (index.Queue(slot, key)) Wake();
+  });
   const uint64_t added = backlog.queued - queued;
   if (added == 0) return;
   const uint64_t keys = backlog.keys();
@@ -172,46 +136,101 @@ OnDemandThread::Pause Indexer::Round() {
       !IsUrgent(backlog))
     return nanoseconds(next_round_ns_ - now_ns);
 
-  out_of_memory_ = false;
+  std::map<ScanPosition, Batches> scans;
+  for (const std::shared_ptr<Index>& index : *indexes) {
+    index->FreeDiscarded();
+    Batch changed{index.get(), index->TakeWork(kBatchDocuments)};
+    if (const Index::Work& work = changed.work; !work.scan.ended())
+      scans[work.scan].emplace(index.get(), Batch{index.get(), {.epoch = work.epoch}});
+    if (!changed.work.keys.empty()) IndexChanged(changed);
+  }
   bool more = false;
-  for (const std::shared_ptr<Index>& index : *indexes) more |= Advance(*index);
+  bool paused = false;
+  for (; !scans.empty(); scans.erase(scans.begin())) {
+    auto& [from, batches] = *scans.begin();
+    paused |= std::erase_if(batches, [this](const auto& entry) {
+                const Status memory = CheckMemory(*entry.first);
+                entry.first->SetFault(memory);
+                return !memory.ok();
+              }) != 0;
+    if (!batches.empty()) more |= Scan(from, batches);
+  }
   next_round_ns_ = more ? 0 : now_ns + kCollectTime.count();
   if (more || backlog.keys() != 0) return nanoseconds(0);
-  return out_of_memory_ ? kMemoryCheckTime : OnDemandThread::kUntilWoken;
+  return paused ? kMemoryCheckTime : OnDemandThread::kUntilWoken;
 }
 
-bool Indexer::Advance(Index& index) {
-  index.FreeDiscarded();
-  Index::Work work = index.TakeWork(kBatchDocuments);
-  bool scans = !work.scan.ended();
-  if (scans) {
-    const Status memory = CheckMemory(index);
-    index.SetFault(memory);
-    scans = memory.ok();
-    out_of_memory_ |= !scans;
+void Indexer::IndexChanged(Batch& batch) {
+  size_t read = 0;
+  size_t bytes = 0;
+  for (; read < batch.work.keys.size() && bytes < kBatchBytes; ++read) {
+    const std::string& key = batch.work.keys[read];
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
+                                    keyspace::LockMode::kShared);
+    if (const keyspace::Object* const object = StoredKeys(keyspace_).FindNoTouch(key))
+      bytes += batch.Add(*object, catalog_.crash_path());
   }
-  if (work.keys.empty() && !scans) return false;
+  batch.work.keys.resize(read);
+  Publish(batch);
+}
 
+bool Indexer::Scan(ScanPosition at, Batches& batches) {
+  // Indexes that share the keys need more of them, or else their segments would be tiny.
+  const size_t steps_max = kBatchScanSteps * std::min<size_t>(batches.size(), 8);
+  size_t bytes = 0;
+  bool full = false;
+  for (size_t steps = 0; !at.ended() && steps < steps_max && !full; ++steps) {
+    const auto slot = static_cast<uint16_t>(at.slot);
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
+                                    keyspace::LockMode::kShared);
+    // Many indexes may cover one large document. Beyond the limit, all but one get only its key.
+    std::vector<std::pair<Index*, std::string_view>> deferred;
+    const auto visit = [&](const keyspace::Object& object) {
+      ++steps;
+      ++scanned_;
+      const size_t bytes_before = bytes;
+      catalog_.ForEachCovering(object.key(), [&](Index& index) {
+        const auto found = batches.find(&index);
+        if (found == batches.end() || std::exchange(found->second.last_step, steps) == steps)
+          return;
+        if (bytes > std::max(bytes_before, kBatchBytes))
+          return void(deferred.emplace_back(&index, object.key()));
+        bytes += found->second.Add(object, catalog_.crash_path());
+        full |= bytes >= kBatchBytes || found->second.size() >= kBatchDocuments;
+      });
+    };
+    at.cursor = StoredKeys(keyspace_).Scan(at.cursor, kKeysPerHold, visit, slot);
+    if (at.cursor == 0) ++at.slot;
+    for (auto& [index, batch] : batches) {
+      batch.work.scan = at;
+      index->NoteScan(batch.work);
+    }
+    for (const auto& [index, key] : deferred) {
+      if (index->Queue(slot, key)) Wake();
+    }
+  }
+  for (const auto& [index, batch] : batches) Publish(batch);
+  return !at.ended();
+}
+
+void Indexer::Publish(const Batch& batch) {
+  Index& index = *batch.index;
   const CrashNote note(catalog_.crash_path(), index.name());
-  Batch batch(&keyspace_, &index, &work);
-  batch.ReadKeys();
-  if (scans) batch.Scan();
   std::shared_ptr<const Segment> segment;
-  if (!batch.documents().empty()) {
+  if (!batch.documents.empty()) {
     StopCheck stop([this] { return thread_.stopping(); });
     Result<std::shared_ptr<const Segment>> built =
-        Segment::Build(*index.schema(), batch.documents(), stop);
-    if (!built.ok()) return false;
+        Segment::Build(*index.schema(), batch.documents, stop);
+    if (!built.ok()) return;
     segment = std::move(*built);
   }
-  index.Publish(work, std::move(segment));
-  indexed_ += batch.documents().size();
-  failures_ += batch.failures();
+  index.Publish(batch.work, std::move(segment));
+  indexed_ += batch.documents.size();
+  failures_ += batch.failures;
   catalog_.ChargeMemory();
   merger_.Wake();
   MutexLock lock(mu_);
   advanced_.NotifyAll();
-  return scans && !work.scan.ended();
 }
 
 Status Indexer::CheckMemory(const Index& index) {

@@ -1,5 +1,6 @@
 // The indexer's thread turns queued keys into segments, and builds new indexes by a scan. In each
-// round it serves every index once, with a bounded batch. It locks one stripe at a time.
+// round it serves every index with bounded batches. It locks one stripe at a time. Builds that are
+// at the same position share their scan, as all do after a start.
 //
 // The indexer knows no clock. It indexes stored keys and fields even if they have expired, together
 // with their expiry time, and queries mask them.
@@ -7,6 +8,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <map>
 #include <string_view>
 
 #include "base/mutex.h"
@@ -38,15 +40,20 @@ class Indexer {
   void GiveWay() KIWI_EXCLUDES(mu_);
 
   uint64_t indexed() const { return indexed_; }  // Documents, since the start.
+  uint64_t scanned() const { return scanned_; }  // Keys, by all builds.
   uint64_t failures() const { return failures_; }
   uint64_t waited_ns() const { return waited_ns_; }  // The applier's time in GiveWay.
 
  private:
-  class Batch;
+  struct Batch;
+  using Batches = std::map<Index*, Batch>;
 
   OnDemandThread::Pause Round() KIWI_EXCLUDES(mu_);
-  // Indexes one batch. Returns true if more work is waiting.
-  bool Advance(Index& index) KIWI_EXCLUDES(mu_);
+  // Indexes as many of the batch's queued keys as fit into it.
+  void IndexChanged(Batch& batch) KIWI_EXCLUDES(mu_);
+  // Continues the builds that have come to `at`. Returns true if keys are left.
+  bool Scan(ScanPosition at, Batches& batches) KIWI_EXCLUDES(mu_);
+  void Publish(const Batch& batch) KIWI_EXCLUDES(mu_);
   // Returns the error for queries if a build must not take more memory.
   Status CheckMemory(const Index& index);
 
@@ -54,6 +61,7 @@ class Indexer {
   Catalog& catalog_;
   Merger& merger_;
   std::atomic<uint64_t> indexed_{0};
+  std::atomic<uint64_t> scanned_{0};
   std::atomic<uint64_t> failures_{0};
   std::atomic<uint64_t> waited_ns_{0};
 
@@ -62,8 +70,7 @@ class Indexer {
   uint64_t stuck_finished_ = UINT64_MAX;  // Backlog::finished when a wait last timed out.
   // Only the thread uses these.
   int64_t next_round_ns_ = 0;
-  int64_t room_until_ns_ = 0;   // The machine's memory need not be checked before this time.
-  bool out_of_memory_ = false;  // A build of the current round has paused.
+  int64_t room_until_ns_ = 0;  // The machine's memory need not be checked before this time.
 
   Mutex mu_;
   CondVar advanced_;

@@ -209,6 +209,9 @@ void Service::AddStats(metrics::Report& out) {
   rows.Counter("search_indexed_documents",
                {"kiwi_search_indexed_documents_total", "Documents that the indexer has added."},
                indexer_.indexed());
+  rows.Counter("search_scanned_keys",
+               {"kiwi_search_scanned_keys_total", "Keys that the builds of indexes have visited."},
+               indexer_.scanned());
   rows.Counter("search_indexing_failures",
                {"kiwi_search_indexing_failures_total", "Documents that could not be indexed."},
                indexer_.failures());

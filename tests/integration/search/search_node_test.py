@@ -439,6 +439,22 @@ def test_a_build_pauses_while_the_container_is_short_of_memory():
         assert count(client) == 11
 
 
+def test_one_scan_builds_all_indexes(client):
+    fill(client, 1000)
+    # This document does not fit into one batch for all the indexes that cover it.
+    ok(client.command("HSET", "d:1", "t", "a" * (1 << 20)))
+    prefixes = ["", "d", "d:", *(f"d:{i}" for i in range(10))]
+    stall(client)
+    list(map(ok, client.pipeline([("FT.CREATE", f"i{prefix}", "PREFIX", 2, prefix, prefix + "1", "SCHEMA", "t", "TAG")
+                                  for prefix in prefixes])))
+    client.command("FAULT.CLEAR")
+    settle(client)
+    assert stat(client, "scanned_keys") == 1000
+    for prefix in prefixes:
+        assert client.command("FT.SEARCH", f"i{prefix}", "*", "LIMIT", 0, 0) == [
+            sum(f"d:{i}".startswith(prefix) for i in range(1000))]
+
+
 def test_a_build_keeps_up_with_writes(client):
     fill(client, MANY)
     client.pipeline([CREATE, *[("HSET", f"d:{i}", "t", "b") if i % 2 else ("DEL", f"d:{i}") for i in range(2000)]])
