@@ -33,7 +33,9 @@ constexpr size_t kKeysPerHold = 32;
 constexpr nanoseconds kCollectTime = milliseconds(5);
 constexpr uint64_t kEagerKeys = 64;
 // With a longer backlog, the applier gives way, because each query has to index the backlog itself.
+// The bytes are estimated from the last batch.
 constexpr uint64_t kBacklogKeysMax = 256;
+constexpr uint64_t kBacklogDocumentBytesMax = uint64_t{1} << 20;
 constexpr nanoseconds kGiveWayTimeMax = milliseconds(100);
 constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 
@@ -95,9 +97,14 @@ void Indexer::Queue(uint16_t slot, std::string_view key) {
   if (keys <= added || (keys >= kEagerKeys && keys - added < kEagerKeys)) Wake();
 }
 
-bool Indexer::FallsBehind() const {
+bool Indexer::HasLargeBacklog() const {
   const uint64_t keys = catalog_.backlog().keys();
-  return keys > kBacklogKeysMax || (keys != 0 && IsUrgent(catalog_.backlog()));
+  return keys * bytes_per_key_ > kBacklogDocumentBytesMax ||
+         (keys != 0 && IsUrgent(catalog_.backlog()));
+}
+
+bool Indexer::FallsBehind() const {
+  return catalog_.backlog().keys() > kBacklogKeysMax || HasLargeBacklog();
 }
 
 void Indexer::GiveWay() {
@@ -110,7 +117,7 @@ void Indexer::GiveWay() {
   const int64_t begin_ns = SystemClock().MonotonicNs();
   int64_t now_ns = begin_ns;
   // A batch of large documents can take longer than the usual wait.
-  const nanoseconds time_max = IsUrgent(backlog) ? nanoseconds(kUrgeNsMax) : kGiveWayTimeMax;
+  const nanoseconds time_max = HasLargeBacklog() ? nanoseconds(kUrgeNsMax) : kGiveWayTimeMax;
   MutexLock lock(mu_);
   while (FallsBehind() && backlog.finished - finished < 2 * added) {
     const nanoseconds left = time_max - nanoseconds(now_ns - begin_ns);
@@ -133,7 +140,7 @@ OnDemandThread::Pause Indexer::Round() {
   const Backlog& backlog = catalog_.backlog();
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys &&
-      !IsUrgent(backlog))
+      !FallsBehind())
     return nanoseconds(next_round_ns_ - now_ns);
 
   std::map<ScanPosition, Batches> scans;
@@ -163,7 +170,7 @@ OnDemandThread::Pause Indexer::Round() {
 void Indexer::IndexChanged(Batch& batch) {
   size_t read = 0;
   size_t bytes = 0;
-  for (; read < batch.work.keys.size() && bytes < kBatchBytes; ++read) {
+  for (; read < batch.work.keys.size() && bytes < kBacklogDocumentBytesMax; ++read) {
     const std::string& key = batch.work.keys[read];
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
                                     keyspace::LockMode::kShared);
@@ -171,6 +178,7 @@ void Indexer::IndexChanged(Batch& batch) {
       bytes += batch.Add(*object, catalog_.crash_path());
   }
   batch.work.keys.resize(read);
+  bytes_per_key_ = bytes / std::max<size_t>(read, 1);
   Publish(batch);
 }
 

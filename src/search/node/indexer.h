@@ -48,6 +48,8 @@ class Indexer {
   struct Batch;
   using Batches = std::map<Index*, Batch>;
 
+  // Returns true if the queued documents are too large for queries, however few they are.
+  bool HasLargeBacklog() const;
   OnDemandThread::Pause Round() KIWI_EXCLUDES(mu_);
   // Indexes as many of the batch's queued keys as fit into it.
   void IndexChanged(Batch& batch) KIWI_EXCLUDES(mu_);
@@ -64,6 +66,7 @@ class Indexer {
   std::atomic<uint64_t> scanned_{0};
   std::atomic<uint64_t> failures_{0};
   std::atomic<uint64_t> waited_ns_{0};
+  std::atomic<uint64_t> bytes_per_key_{0};  // In the last batch of queued keys.
 
   // Only the applier uses these.
   uint64_t seen_queued_ = 0;              // Backlog::queued at the last GiveWay.

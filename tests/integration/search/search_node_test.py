@@ -498,6 +498,17 @@ def test_a_stuck_indexer_delays_writes_once_and_never_gives_a_partial_answer(cli
     assert count(client) == MANY
 
 
+def test_a_few_large_documents_are_a_backlog_too(client):
+    ok(client.command(*CREATE))
+    settle(client)
+    client.pipeline([("HSET", f"d:{i}", "t", "a" * 100_000) for i in range(20)])
+    settle(client)
+    stall(client)
+    waited = stat(client, "write_wait_us")
+    client.pipeline([("EXPIRE", f"d:{i}", 600) for i in range(20)] + [("SET", "k", 1)])
+    wait_until("the writes have waited", lambda: stat(client, "write_wait_us") > waited)
+
+
 def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, client):
     def rewrite(writer):
         list(map(ok, writer.pipeline([("COPY", "large", f"d:{i}", "REPLACE") for i in range(40)])))
