@@ -92,7 +92,8 @@ class Stored:
         if isinstance(hash_reply, list) and hash_reply:
             return Stored("HASH", pairs(hash_reply), from_hash(pairs(hash_reply)))
         if isinstance(json_reply, bytes):
-            return Stored("JSON", json.loads(json_reply), json.loads(json_reply))
+            content = json.loads(json_reply)  # A JSON.MERGE that creates the key may leave a null, which is no value.
+            return Stored("JSON", content, {field: value for field, value in content.items() if value is not None})
         return None
 
 
