@@ -13,7 +13,7 @@ namespace kiwi::search {
 namespace {
 
 // The directory gives each of two shards half of the slots.
-class GatherTest : public testing::Test {
+class GatherTest : public ::testing::Test {
  protected:
   GatherTest() {
     for (const shards::ShardId id : {1, 2}) directory_.shards.emplace_back().id = id;
