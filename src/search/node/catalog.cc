@@ -102,6 +102,11 @@ void Catalog::Close(const Entry& entry) {
 }
 
 void Catalog::Publish() {
+  head_bytes_ = 8;
+  for (const auto& [prefix, index] : by_prefix_) head_bytes_ = std::min(head_bytes_, prefix.size());
+  head_hashes_.reset();
+  for (const auto& [prefix, index] : by_prefix_) head_hashes_.set(HashOfHead(prefix));
+
   Indexes enabled;
   Status disabled;
   for (const auto& [name, entry] : by_name_) {

@@ -1,6 +1,8 @@
 // The search indexes of this node, which follow the definitions in the keyspace's records.
 #pragma once
 
+#include <bitset>
+#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -43,6 +45,8 @@ class Catalog {
   std::shared_ptr<Index> Find(std::string_view name) const;
   std::vector<std::string> Names() const;  // Sorted.
   bool empty() const { return by_name_.empty(); }
+  // A quick filter for ForEachCovering, which returns false for most keys that no index covers.
+  bool MayCover(std::string_view key) const { return head_hashes_[HashOfHead(key)]; }
   // Visits each enabled index once for each of its prefixes that the key has.
   void ForEachCovering(std::string_view key, FunctionRef<void(Index&)> visit) const;
 
@@ -69,6 +73,11 @@ class Catalog {
   void Close(const Entry& entry) KIWI_EXCLUDES(mu_);
   void Update(std::string_view name) KIWI_EXCLUDES(mu_);
   void Publish() KIWI_EXCLUDES(mu_);
+  uint8_t HashOfHead(std::string_view text) const {
+    unsigned hash = 0;
+    for (const char c : text.substr(0, head_bytes_)) hash = hash * 33 + static_cast<uint8_t>(c);
+    return static_cast<uint8_t>(hash);
+  }
 
   keyspace::Keyspace& keyspace_;
   const std::string crash_path_;
@@ -78,6 +87,8 @@ class Catalog {
   std::optional<std::string> crashed_;  // The index on which the last run crashed.
   std::map<std::string, Entry, std::less<>> by_name_;
   std::multimap<std::string_view, Index*> by_prefix_;  // Points into the enabled indexes' schemas.
+  size_t head_bytes_ = 0;                              // No prefix is shorter.
+  std::bitset<256> head_hashes_;                       // HashOfHead of each prefix.
 
   mutable Mutex mu_;
   std::shared_ptr<const Indexes> enabled_ KIWI_GUARDED_BY(mu_);

@@ -96,7 +96,9 @@ void Service::OnCatalogChanged() {
   WakeThreads();
 }
 
-void Service::OnDocumentChanged(uint16_t slot, std::string_view key) { indexer_.Queue(slot, key); }
+void Service::OnDocumentChanged(uint16_t slot, std::string_view key) {
+  if (catalog_.MayCover(key)) indexer_.Queue(slot, key);
+}
 
 void Service::OnDocumentsReplaced() {
   for (const auto indexes = catalog_.enabled(); const std::shared_ptr<Index>& index : *indexes)
