@@ -1,6 +1,7 @@
 #include "server/program.h"
 
 #include <fcntl.h>
+#include <pthread.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -395,6 +396,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 
 int Main(std::span<char*> argv) {
   InstallTables();
+  // After a restart through /proc/self/exe, top and pgrep would call the process "exe".
+  pthread_setname_np(pthread_self(), "kiwi-server");
   const std::vector<std::string> args(argv.begin(), argv.end());
   OverwriteArguments(argv, config::MaskSecrets(args));
   // Make all new files accessible only to their owner. Use the umask, because nothing else also

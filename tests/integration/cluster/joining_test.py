@@ -231,3 +231,9 @@ def test_a_removed_node_disconnects_its_clients(start_cluster):
     removed.stop()
     removed.start(wait=False)
     wait_until("it stays removed", refuses)
+
+
+def test_a_node_keeps_its_process_name_when_it_restarts_as_a_member(start_cluster):
+    for server in start_cluster().servers:
+        with open(f"/proc/{server.process.pid}/comm") as name:
+            assert name.read() == "kiwi-server\n"
