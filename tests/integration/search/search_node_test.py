@@ -1,4 +1,5 @@
 """Search on one node: every way in which a document changes, transactions, users, builds, memory and crashes."""
+import os
 import pathlib
 import signal
 import struct
@@ -595,7 +596,9 @@ def test_a_returned_document_counts_as_used(client):
     assert client.command("OBJECT", "FREQ", "d:1") > client.command("OBJECT", "FREQ", "d:2") + 10
 
 
-def test_a_crash_of_the_indexer_disables_only_its_index(start_node):
+def test_a_crash_of_the_indexer_disables_only_its_index(start_node, monkeypatch):
+    for name in ("ASAN_OPTIONS", "TSAN_OPTIONS"):  # A sanitizer would report the intended crash.
+        monkeypatch.setenv(name, f"{os.environ[name]} handle_segv=0")
     node = start_node(OPTIONS | {"fault.poison": "yes"})
     ok(node.command("HSET", "index-poison:segfault", "t", "a"))
     ok(node.command("FT.CREATE", "other", "PREFIX", 1, "d:", "SCHEMA", "t", "TAG"))
