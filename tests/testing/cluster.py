@@ -117,13 +117,14 @@ class Cluster:
             return leader and all(map(serves, self.servers)) and leader
         return self._wait("every node knows the leader and accepts writes", serving, seconds)
 
-    def compact_logs(self):
+    def compact_logs(self, seconds=60):
         """Makes all running members drop their current log entries. A member that missed one then needs a snapshot."""
         last = self.leader().status()["last_index"]
         for node in self.alive():
             # This takes several attempts, since a leader keeps entries for a follower that was active recently.
             self._wait(f"node {node.id} has compacted its log up to index {last}",
-                       lambda: node.ask("RAFT.CHECKPOINT") == "OK" and node.status()["first_index"] > last)
+                       lambda: node.ask("RAFT.CHECKPOINT", timeout=seconds) == "OK" and
+                       node.status()["first_index"] > last, seconds)
 
     def describe(self):
         """Returns the Raft state of all members in one line."""

@@ -64,7 +64,7 @@ def test_three_nodes_through_a_snapshot_and_a_failover(start_cluster, count):
     absent.stop()
     load(leader, range(count))
     check(present, count, "load")
-    cluster.compact_logs()
+    cluster.compact_logs(PATIENCE_SECONDS)
     absent.start(wait=False)
     cluster.wait_serving(PATIENCE_SECONDS)
     leader.kill()
