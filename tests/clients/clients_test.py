@@ -206,7 +206,8 @@ def test_the_json_calls_of_node_redis_work(node, node_modules, library, protocol
 
 
 @pytest.mark.soak
-def test_the_validation_suite_of_langgraph_passes_through_a_crash_of_the_leader(cluster, node_modules, tmp_path):
+def test_the_validation_suite_of_langgraph_passes_through_a_leader_crash(start_cluster, node_modules, tmp_path):
+    cluster = start_cluster()  # With the long election timeout of STEADY, reads would give up before it has passed.
     # ES modules find their packages only in a parent folder.
     (tmp_path / "node_modules").symlink_to(node_modules)
     shutil.copy(HERE / "langgraph_validation.mjs", tmp_path / "langgraph.test.mjs")
