@@ -245,7 +245,7 @@ constexpr CommandSpec kSearchCommands[] = {
     Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(N) where N is the number of indexes", "Lists the search indexes."},
          kQueryTraits),
-    Spec("ft.create", FtCreate, -2, kWrite | kDenyOom | kAllStripes, kNoKeys,
+    Spec("ft.create", FtCreate, -5, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
           "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "
           "VECTOR) [option...])...",
