@@ -169,7 +169,8 @@ void Service::Await(Index& index, uint64_t version, const Patience& patience,
 // --- health and statistics ---
 
 void Service::CheckConditions(health::ConditionList& out) {
-  catching_up_ = !out.found().ready();
+  // Never set it again: after a loss of quorum, an FT.CREATE would make all nodes unready at once.
+  if (out.found().ready()) catching_up_ = false;
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
   out.Check(kIndexLoading, DescribeBuild(*indexes, /*loading=*/true));
   out.Check(kIndexBuilding, DescribeBuild(*indexes, /*loading=*/false), {.after_ms = 1000});
