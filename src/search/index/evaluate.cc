@@ -64,7 +64,7 @@ class Scorer {
  private:
   struct Tally {
     double score = 0;
-    double frequency = 0;  // Of the clause that is being scored.
+    double frequency = 0;  // The weighted occurrences of the current clause.
   };
 
   // Adds the clause's share to those of `docs` that match it.

@@ -20,7 +20,7 @@
 
 namespace kiwi::search {
 
-// What BM25 needs to know about the live documents of the whole index. Scores are comparable only
+// The inputs of BM25, summed over the live documents of the whole index. Scores are comparable only
 // if they were computed with the same statistics. Segments that they do not cover may use them too.
 struct Statistics {
   uint64_t documents = 0;

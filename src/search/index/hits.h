@@ -21,7 +21,7 @@ struct Hit {
   // The value for SORTBY. A document without one comes last in both directions.
   std::variant<std::monostate, double, std::string> sort_key;
 
-  // These are not encoded.
+  // Local fields, which are not encoded.
   DocId doc = 0;      // Its number in its segment.
   size_t origin = 0;  // For the caller, to find what it keeps for this hit.
 };

@@ -512,7 +512,7 @@ class QueryParser {
       } else if (name == "EF_RUNTIME") {
         query_.nearest->ef_runtime = Count(kEfRuntimeMax);
       } else if (name == "EPSILON" || name == "HYBRID_POLICY" || name == "BATCH_SIZE") {
-        Value();  // These are hints for a plan, which Kiwi chooses for each segment.
+        Value();  // Kiwi ignores hints for a plan, because it chooses one for each segment.
       } else {
         Fail(Unsupported("The KNN option " + name));
       }

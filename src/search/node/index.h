@@ -82,7 +82,7 @@ struct ScanPosition {
   auto operator<=>(const ScanPosition&) const = default;
 
   uint32_t slot = 0;
-  uint64_t cursor = 0;  // Of Db::Scan.
+  uint64_t cursor = 0;  // The cursor of Db::Scan.
 };
 
 // The state of an index on one node, for FT.INFO and the statistics.

@@ -199,7 +199,7 @@ def test_deep_pages_have_their_documents(client, chance):
 
     numbers = {}
     ok(client.command(*CREATE))
-    for documents in (900, 200, 40, 8):  # These are too unequal to be merged at once.
+    for documents in (900, 200, 40, 8):  # The sizes are too unequal to be merged at once.
         write([b"d:%d" % (len(numbers) + i) for i in range(documents)])
         settle(client)
     stall(client)
