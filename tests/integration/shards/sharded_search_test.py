@@ -217,9 +217,9 @@ def test_a_shard_that_is_down_fails_the_query_only_if_it_has_slots(start_shards)
     error = error_of(first.command(*ALL[:-1], 100))
     assert error.startswith("TRYAGAIN the result would be incomplete, because shard 2 has not answered in time")
     waiting, stopped = first.client(), empty.client()
-    for client in (waiting, stopped):
+    for server, client in ((first, waiting), (empty, stopped)):
         client.send(b" ".join(str(word).encode() for word in ALL) + b"\r\n")
-        assert unanswered(client)
+        wait_until("the query waits", lambda: int(info(server, "clients")["blocked_clients"]) == 1)
     empty.stop()
     assert error_of(stopped.read()) == "TRYAGAIN this node is shutting down"
     second.start()
