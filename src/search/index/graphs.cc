@@ -134,7 +134,9 @@ class RowSpace final : public hnswlib::SpaceInterface<float> {
  public:
   RowSpace(const RowFormat& format, StopCheck& stop) : format_(format), stop_(stop) {}
 
-  size_t get_data_size() override { return sizeof(const float*); }
+  // hnswlib stores an odd number of 32-bit links, the point, and a 64-bit label. Four bytes of
+  // padding keep that label aligned.
+  size_t get_data_size() override { return sizeof(const float*) + sizeof(uint32_t); }
   void* get_dist_func_param() override { return this; }
   hnswlib::DISTFUNC<float> get_dist_func() override {
     return [](const void* a, const void* b, const void* self) {
@@ -171,7 +173,8 @@ class Graphs::Graph {
       if (!stop.Spend(index.dimensions)) return;
       float* const row = &rows_[node * format_.row_size()];
       format_.Encode(index.VectorAt(node), row);
-      built.addPoint(&row, node);  // One thread adds them, so hnswlib numbers them as we do.
+      const float* const point[2] = {row, nullptr};
+      built.addPoint(point, node);  // One thread adds them, so hnswlib numbers them as we do.
     }
 
     entry_ = built.enterpoint_node_;
