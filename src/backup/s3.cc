@@ -47,22 +47,17 @@ std::string Variable(const char* name, const std::string& fallback = "") {
   return value != nullptr && *value != '\0' ? value : fallback;
 }
 
-std::string Trimmed(std::string_view text) {
-  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
-  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
-  return std::string(text);
-}
-
 // Adds the entries of one section of an AWS file to `entries`. inih cannot read these files,
 // because a session token exceeds its line length.
 void ReadSection(const std::string& path, const std::string& section, TextMap* entries) {
   std::ifstream file(path);
   bool inside = false;
-  for (std::string line; std::getline(file, line);) {
-    line = Trimmed(line);
+  for (std::string text; std::getline(file, text);) {
+    const std::string_view line = TrimSpaces(text);
     if (line.starts_with('[')) inside = line.starts_with("[" + section + "]");
     if (const size_t equals = line.find('='); inside && equals != std::string::npos)
-      (*entries)[AsciiLower(Trimmed(line.substr(0, equals)))] = Trimmed(line.substr(equals + 1));
+      (*entries)[AsciiLower(TrimSpaces(line.substr(0, equals)))] =
+          TrimSpaces(line.substr(equals + 1));
   }
 }
 
@@ -78,7 +73,7 @@ Result<Settings> ReadSettings() {
 
   const bool from_files = Variable("AWS_ACCESS_KEY_ID").empty();
   const auto credential = [&](const std::string& name) {
-    return from_files ? stored[name] : Trimmed(Variable(AsciiUpper(name).c_str()));
+    return from_files ? stored[name] : std::string(TrimSpaces(Variable(AsciiUpper(name).c_str())));
   };
   Settings settings = {
       .key_id = credential("aws_access_key_id"),
@@ -142,7 +137,7 @@ class Xml {
     XML_SetElementHandler(parser.get(), OnStart, OnEnd);
     XML_SetCharacterDataHandler(parser.get(), OnText);
     // A slow reply begins with white space, which keeps the connection alive.
-    const std::string text = Trimmed(document);
+    const std::string_view text = TrimSpaces(document);
     if (XML_Parse(parser.get(), text.data(), static_cast<int>(text.size()), 1) != XML_STATUS_OK)
       elements_.clear();
   }
@@ -282,7 +277,7 @@ size_t OnHeader(char* bytes, size_t /*unit*/, size_t size, void* response) {
   const std::string_view line(bytes, size);
   if (const size_t colon = line.find(':'); colon != std::string_view::npos) {
     static_cast<Response*>(response)->headers[AsciiLower(line.substr(0, colon))] =
-        Trimmed(line.substr(colon + 1));
+        TrimSpaces(line.substr(colon + 1));
   }
   return size;
 }

@@ -15,12 +15,6 @@
 namespace kiwi::config {
 namespace {
 
-std::string_view TrimSpace(std::string_view text) {
-  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
-  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
-  return text;
-}
-
 Status CheckIsText(std::string_view text) {
   int line = 0;
   while (!text.empty()) {
@@ -41,12 +35,12 @@ std::vector<Directive> DirectivesIn(std::string_view text) {
   std::vector<Directive> directives;
   for (int number = 1; !text.empty(); ++number) {
     const size_t end = std::min(text.find('\n'), text.size());
-    const std::string_view line = TrimSpace(text.substr(0, end));
+    const std::string_view line = TrimSpaces(text.substr(0, end));
     text.remove_prefix(std::min(end + 1, text.size()));
     if (line.empty() || line.starts_with('#')) continue;
     const std::string_view name = line.substr(0, line.find_first_of(" \t"));
     directives.push_back(
-        {number, AsciiLower(name), std::string(TrimSpace(line.substr(name.size())))});
+        {number, AsciiLower(name), std::string(TrimSpaces(line.substr(name.size())))});
   }
   return directives;
 }
@@ -90,7 +84,7 @@ char* NextLine(char* out, int size, void* stream) {
 std::string_view ValueIn(std::string_view line, std::string_view key, bool continues) {
   line.remove_suffix(IniComment(line, key).size());
   if (!continues) line.remove_prefix(std::min(line.find_first_of("=:") + 1, line.size()));
-  return TrimSpace(line);
+  return TrimSpaces(line);
 }
 
 int OnEntry(void* user, const char* section, const char* name, const char* seen) {

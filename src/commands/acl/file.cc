@@ -19,12 +19,6 @@
 namespace kiwi::acl {
 namespace {
 
-std::string_view Trimmed(std::string_view text) {
-  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
-  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
-  return text;
-}
-
 // Splits at every space. Two consecutive spaces yield an empty word, which is a valid rule that has
 // no effect.
 std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
@@ -56,7 +50,7 @@ std::string ApplyLine(const std::vector<std::string_view>& words, const std::str
   std::string errors;
   bool reported = false;
   for (const std::string& word : rules) {
-    const std::string rule = Unquoted(Trimmed(word));
+    const std::string rule = Unquoted(TrimSpaces(word));
     const AclError error = ApplyAclRule(rule, context, user);
     if (error == AclError::kUnknownName) {
       errors += fmt::format("{}: Error in applying operation '{}': {}. ", where, rule,
@@ -108,7 +102,7 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
   std::string errors;
   for (int number = 1; !text.empty(); ++number) {
     const size_t end = text.find('\n');
-    const std::string_view line = Trimmed(text.substr(0, end));
+    const std::string_view line = TrimSpaces(text.substr(0, end));
     text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
     if (line.empty()) continue;
     const std::string where = fmt::format("{}:{}", path, number);

@@ -13,6 +13,7 @@
 
 #include "base/coding.h"
 #include "base/numbers.h"
+#include "base/text.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/path.h"
 #include "keyspace/json/value.h"
@@ -21,7 +22,6 @@
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/json_value.h"
 #include "search/language/arguments.h"
-#include "search/language/text.h"
 
 namespace kiwi::search {
 namespace {

@@ -22,6 +22,7 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "base/text.h"
 #include "search/language/query.h"
 #include "search/language/text.h"
 

@@ -85,12 +85,6 @@ void ToLowerCase(std::string* text) {
   *text = std::move(lower);
 }
 
-std::string_view TrimSpaces(std::string_view text) {
-  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
-  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
-  return text;
-}
-
 bool IsLanguage(std::string_view language) {
   return std::ranges::binary_search(kLanguages, language);
 }
