@@ -11,6 +11,7 @@
 
 #include "base/fields.h"
 #include "base/numbers.h"
+#include "base/scheduler/priority.h"
 #include "base/text.h"
 #include "base/trace.h"
 #include "clients/connection/client_filter.h"
@@ -389,10 +390,10 @@ void Reply(Context& ctx) {
 
 void Priority(Context& ctx) {
   if (ctx.args.size() > 3) return ReplyArityError(ctx, "client|priority");
-  if (ctx.args.size() == 2) return ctx.reply.Bulk(ClientPriorityName(ctx.session->priority()));
-  for (const ClientPriority priority :
-       {ClientPriority::kHigh, ClientPriority::kNormal, ClientPriority::kLow}) {
-    if (!EqualsIgnoreCase(ctx.args[2], ClientPriorityName(priority))) continue;
+  if (ctx.args.size() == 2) return ctx.reply.Bulk(scheduler::PriorityName(ctx.session->priority()));
+  for (const scheduler::Priority priority :
+       {scheduler::Priority::kHigh, scheduler::Priority::kNormal, scheduler::Priority::kLow}) {
+    if (!EqualsIgnoreCase(ctx.args[2], scheduler::PriorityName(priority))) continue;
     ctx.session->SetPriority(priority);
     return ctx.reply.Ok();
   }

@@ -7,8 +7,6 @@
 
 namespace kiwi::request {
 
-using scheduler::Priority;
-
 namespace {
 
 // The maximum total reply size of one EXEC or one applied pass, in bytes. Applies only if
@@ -129,18 +127,6 @@ SessionState::SessionState(const SessionServices& services,
       tracking_(services.tracking, &pushes, &record),
       replica_(services.feed, &pushes, record.get()) {}
 
-Priority SessionState::ChosenPriority() const {
-  switch (priority_) {
-    case commands::ClientPriority::kHigh:
-      return Priority::kHigh;
-    case commands::ClientPriority::kNormal:
-      return Priority::kNormal;
-    case commands::ClientPriority::kLow:
-      return Priority::kLow;
-  }
-  return Priority::kNormal;
-}
-
 bool SessionState::DropsReply() {
   if (reply_off_) return true;
   if (skip_replies_ == 0) return false;
@@ -211,7 +197,7 @@ void SessionState::Reset() {
   consistency_.reset();
   trace_ = nullptr;
   resp_version_ = 2;
-  priority_ = commands::ClientPriority::kNormal;
+  priority_ = scheduler::Priority::kNormal;
   priority_chosen_ = false;
   login.Reset();
 }

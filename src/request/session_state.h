@@ -168,7 +168,7 @@ class SessionState final : public commands::SessionView {
   // Returns the priority of a request. `command` is null for an unknown command.
   scheduler::Priority PriorityOf(const commands::Command* command) const {
     return priority_chosen_ || command == nullptr
-               ? ChosenPriority()
+               ? priority_
                : services_.settings->DefaultPriority(*command, login.priority_table());
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
@@ -215,8 +215,8 @@ class SessionState final : public commands::SessionView {
     login.ByPassword(std::move(user), password, multi.executing);
   }
   void SetReplyMode(commands::ReplyMode mode) override;
-  commands::ClientPriority priority() const override { return priority_; }
-  void SetPriority(commands::ClientPriority priority) override {
+  scheduler::Priority priority() const override { return priority_; }
+  void SetPriority(scheduler::Priority priority) override {
     priority_ = priority;
     priority_chosen_ = true;
   }
@@ -247,8 +247,6 @@ class SessionState final : public commands::SessionView {
   std::vector<std::shared_ptr<peers::Call>>& peer_calls() override { return peer_calls_; }
 
  private:
-  scheduler::Priority ChosenPriority() const;
-
   const SessionServices& services_;
   const bool is_local_;
   net::Loop* loop_;
@@ -265,7 +263,7 @@ class SessionState final : public commands::SessionView {
   uint64_t last_write_ = 0;  // The log index of the client's last write.
   uint64_t import_id_ = 0;   // Set by IMPORT ATTACH.
   TraceId trace_;            // Set by CLIENT TRACE.
-  commands::ClientPriority priority_ = commands::ClientPriority::kNormal;
+  scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool priority_chosen_ = false;  // CLIENT PRIORITY has overridden the commands' defaults.
   std::string name_;
   pubsub::Subscriptions subscriptions_;

@@ -70,7 +70,7 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   info.unix_socket = endpoint.unix_socket;
   info.age_s = std::max<int64_t>(0, now_ms - endpoint.created_ms) / 1000;
   info.idle_s = std::max<int64_t>(0, now_ms - active_ms.load(kRelaxed)) / 1000;
-  info.priority = static_cast<commands::ClientPriority>(priority.load(kRelaxed));
+  info.priority = static_cast<scheduler::Priority>(priority.load(kRelaxed));
   info.db = db.load(kRelaxed);
   info.resp_version = resp_version.load(kRelaxed);
   info.queued_commands = queued_commands.load(kRelaxed);

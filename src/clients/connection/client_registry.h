@@ -19,6 +19,7 @@
 #include "base/function_ref.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/scheduler/priority.h"
 #include "base/unauthenticated.h"
 #include "commands/core/client_info.h"
 #include "commands/core/pubsub_view.h"
@@ -80,7 +81,7 @@ class ClientRecord {
   std::atomic<int> last_command{-1};  // The command's id in CommandTable.
   std::atomic<int> db{0};
   std::atomic<int> resp_version{2};
-  std::atomic<int> priority{static_cast<int>(commands::ClientPriority::kNormal)};
+  std::atomic<int> priority{static_cast<int>(scheduler::Priority::kNormal)};
   std::atomic<int> queued_commands{-1};  // -1 outside MULTI.
   std::atomic<uint32_t> flags{0};
   std::atomic<size_t> watched_keys{0};

@@ -43,18 +43,6 @@ class LineWriter {
 
 }  // namespace
 
-std::string_view ClientPriorityName(ClientPriority priority) {
-  switch (priority) {
-    case ClientPriority::kHigh:
-      return "high";
-    case ClientPriority::kNormal:
-      return "normal";
-    case ClientPriority::kLow:
-      return "low";
-  }
-  return "normal";
-}
-
 std::string ReadConsistencyText(const ReadConsistency& consistency) {
   switch (consistency.level) {
     case ReadLevel::kLinearizable:
@@ -133,7 +121,7 @@ std::string FormatClientInfo(const ClientInfo& client) {
   out.Number("tot-net-in", client.input_bytes);
   out.Number("tot-net-out", client.output_bytes);
   out.Number("tot-cmds", client.commands_run);
-  out.Text("priority", ClientPriorityName(client.priority));
+  out.Text("priority", scheduler::PriorityName(client.priority));
   out.Number("node", client.node);
   return line;
 }

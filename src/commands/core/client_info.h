@@ -8,16 +8,13 @@
 #include <string_view>
 #include <vector>
 
+#include "base/scheduler/priority.h"
+
 namespace kiwi::commands {
 
 // The types that CLIENT LIST and CLIENT KILL accept. Traffic between nodes does not use client
 // connections, so no connection is ever a kMaster.
 enum class ClientType : uint8_t { kNormal, kPubsub, kMaster, kReplica };
-
-enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
-
-// Returns "high", "normal" or "low".
-std::string_view ClientPriorityName(ClientPriority priority);
 
 // Selects which acknowledged writes a read is guaranteed to see (docs/decisions/017): all of them
 // (kLinearizable), those older than max_staleness_ms (kBounded), or no guarantee (kAny).
@@ -52,7 +49,7 @@ struct ClientInfo {
   int64_t age_s = 0;
   int64_t idle_s = 0;
   ClientType type = ClientType::kNormal;
-  ClientPriority priority = ClientPriority::kNormal;
+  scheduler::Priority priority = scheduler::Priority::kNormal;
   int db = 0;
   int resp_version = 2;
   int subscriptions = 0;

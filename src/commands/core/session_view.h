@@ -8,6 +8,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/scheduler/priority.h"
 #include "commands/core/client_info.h"
 
 namespace kiwi::acl {
@@ -65,8 +66,8 @@ class SessionView {
   // Sets the CLIENT REPLY mode for the following commands. kOff and kSkipNext also drop the current
   // reply.
   virtual void SetReplyMode(ReplyMode mode) = 0;
-  virtual ClientPriority priority() const = 0;
-  virtual void SetPriority(ClientPriority priority) = 0;
+  virtual scheduler::Priority priority() const = 0;
+  virtual void SetPriority(scheduler::Priority priority) = 0;
   virtual void SetNoEvict(bool on) = 0;
   // If on, reads other than TOUCH do not update a key's LRU/LFU data.
   virtual void SetNoTouch(bool on) = 0;

@@ -19,12 +19,6 @@ namespace {
 constexpr std::chrono::milliseconds kGatherTimerPeriod(10);
 constexpr std::chrono::seconds kGatherTimerIdleTime(10);  // The idle thread then ends.
 
-scheduler::Priority PriorityOfClient(const commands::SessionView& session) {
-  if (session.priority() == commands::ClientPriority::kHigh) return scheduler::Priority::kHigh;
-  return session.priority() == commands::ClientPriority::kLow ? scheduler::Priority::kLow
-                                                              : scheduler::Priority::kNormal;
-}
-
 }  // namespace
 
 struct ShardedSearch::Call {
@@ -90,7 +84,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
   if (call == nullptr || call->gather.request().definition != index.checksum()) {
     request.index = index.name();
     request.definition = index.checksum();
-    request.priority = PriorityOfClient(*ctx.session);
+    request.priority = ctx.session->priority();
     call =
         std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
     call->abandoned = ctx.detached->abandoned;

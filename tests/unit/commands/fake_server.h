@@ -69,8 +69,8 @@ class FakeSession final : public SessionView {
     logged_in = std::move(user);
   }
   void SetReplyMode(ReplyMode mode) override { reply_mode = mode; }
-  ClientPriority priority() const override { return info.priority; }
-  void SetPriority(ClientPriority priority) override { info.priority = priority; }
+  scheduler::Priority priority() const override { return info.priority; }
+  void SetPriority(scheduler::Priority priority) override { info.priority = priority; }
   void SetNoEvict(bool on) override { info.no_evict = on; }
   void SetNoTouch(bool on) override { info.no_touch = on; }
   void NoteFollowsRedirects() override { info.follows_redirects = true; }

@@ -36,7 +36,7 @@ TEST(ClientRegistryTest, ListsValuesThatSessionStored) {
   record->SetName("worker-1");
   record->db.store(3);
   record->active_ms.store(4000);
-  record->priority.store(static_cast<int>(commands::ClientPriority::kHigh));
+  record->priority.store(static_cast<int>(scheduler::Priority::kHigh));
   record->queued_commands.store(2);
   record->SetFlag(ClientRecord::kNoEvict, true);
   const std::string line = commands::FormatClientInfo(record->Describe(9000));
