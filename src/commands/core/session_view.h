@@ -66,7 +66,7 @@ class SessionView {
   // Sets the CLIENT REPLY mode for the following commands. kOff and kSkipNext also drop the current
   // reply.
   virtual void SetReplyMode(ReplyMode mode) = 0;
-  virtual scheduler::Priority priority() const = 0;
+  virtual scheduler::Priority priority() const = 0;  // Never kCritical.
   virtual void SetPriority(scheduler::Priority priority) = 0;
   virtual void SetNoEvict(bool on) = 0;
   // If on, reads other than TOUCH do not update a key's LRU/LFU data.

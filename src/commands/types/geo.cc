@@ -19,6 +19,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/earth.h"
 #include "base/numbers.h"
 #include "base/portable_math.h"
 #include "commands/core/budget.h"
@@ -238,7 +239,6 @@ class GeoArea {
   std::vector<Place> vertices_;  // Empty unless the area is a polygon.
 };
 
-constexpr double kEarthRadiusM = 6372797.560856;
 constexpr double kRadian = std::numbers::pi / 180;  // Radians in one degree.
 
 double Radians(double degrees) { return degrees * kRadian; }
@@ -473,9 +473,9 @@ Place NextPlace(ArgParser& parser) {
 
 // Parses a distance unit (m, km, ft or mi), and returns its length in metres.
 double NextUnit(ArgParser& parser) {
-  static constexpr Keyword<double> kUnits[] = {
-      {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
-  return parser.Choose(kUnits, "ERR unsupported unit provided. please use M, KM, FT, MI");
+  const std::optional<double> meters = MetersPerUnit(parser.Next());
+  parser.Require(meters.has_value(), "ERR unsupported unit provided. please use M, KM, FT, MI");
+  return meters.value_or(1);
 }
 
 void ReplyPlace(ReplyWriter& reply, const Place& place) {

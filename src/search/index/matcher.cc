@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/earth.h"
 #include "search/index/distance.h"
 #include "search/language/text.h"
 
@@ -241,7 +242,6 @@ void Matcher::AddRange(const Clause& range, Bitmap* out) {
 }
 
 void Matcher::AddRadius(const Clause& circle, Bitmap* out) {
-  constexpr double kEarthRadiusM = 6372797.560856;  // As for GEODIST.
   constexpr double kRadian = std::numbers::pi / 180;
   const auto haversine = [](double degrees) {
     const double sine = std::sin(degrees * kRadian / 2);

@@ -26,6 +26,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/earth.h"
 #include "base/function_ref.h"
 #include "base/numbers.h"
 #include "base/text.h"
@@ -40,8 +41,6 @@ using Kind = Clause::Kind;
 constexpr std::string_view kSyntaxBytes = "()[]{}|-~@$%*\":;";
 constexpr size_t kFuzzyBytesMax = 256;
 constexpr double kUnbounded = std::numeric_limits<double>::infinity();
-constexpr std::pair<std::string_view, double> kMetersPerUnit[] = {
-    {"M", 1}, {"KM", 1000}, {"MI", 1609.34}, {"FT", 0.3048}};
 
 Clause Wrap(Kind kind, Clause child) {
   if (child.kind == Kind::kNone) return child;
@@ -449,7 +448,7 @@ class QueryParser {
       clause.longitude = Number(-180, 180);
       clause.latitude = Number(-90, 90);
       clause.radius = Number(0, kUnbounded);
-      clause.radius *= MetersPerUnit();
+      clause.radius *= Unit();
     } else {
       OnlyField(scope, FieldType::kNumeric);
       clause.kind = Kind::kRange;
@@ -463,13 +462,10 @@ class QueryParser {
     return clause;
   }
 
-  double MetersPerUnit() {
-    const std::string unit = Keyword(Value());
-    for (const auto& [name, meters] : kMetersPerUnit) {
-      if (name == unit) return meters;
-    }
-    Fail(Refusal("Invalid GeoFilter unit"));
-    return 1;
+  double Unit() {
+    const std::optional<double> meters = MetersPerUnit(Value());
+    if (!meters) Fail(Refusal("Invalid GeoFilter unit"));
+    return meters.value_or(1);
   }
 
   // --- vectors and attributes ---

@@ -10,7 +10,6 @@
 #include <string_view>
 #include <utility>
 
-#include "base/text.h"
 #include "keyspace/json/parser.h"
 
 namespace kiwi::search {
