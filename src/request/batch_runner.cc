@@ -109,6 +109,7 @@ commands::DetachedCall BeginDetachedCall(const Batch& batch) {
   // The time of the earlier commands of a pipeline does not count.
   const bool first = batch.outcome.replies.empty();
   return {.since_ns = first ? batch.submission.since_ns : SystemClock().MonotonicNs(),
+          .priority = batch.priority(),
           .reply_bytes_max = batch.session().ReplyBytesMax(),
           .abandoned = abandoned};
 }

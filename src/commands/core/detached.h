@@ -12,6 +12,8 @@
 #include <functional>
 #include <memory>
 
+#include "base/scheduler/priority.h"
+
 namespace kiwi::commands {
 
 // Lives from the first run of the handler until the call is answered.
@@ -20,6 +22,7 @@ struct DetachedCall {
   using Resume = std::function<void()>;
 
   int64_t since_ns = 0;  // The monotonic time at which the call arrived.
+  scheduler::Priority priority = scheduler::Priority::kNormal;  // For work that it hands on.
   // A larger reply would make the server close the connection.
   size_t reply_bytes_max = 0;
   // Returns true if the call only reads, and its client has gone. Any thread may call it.

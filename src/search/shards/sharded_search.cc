@@ -84,7 +84,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
   if (call == nullptr || call->gather.request().definition != index.checksum()) {
     request.index = index.name();
     request.definition = index.checksum();
-    request.priority = ctx.session->priority();
+    request.priority = ctx.detached->priority;
     call =
         std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
     call->abandoned = ctx.detached->abandoned;

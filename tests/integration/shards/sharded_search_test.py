@@ -181,6 +181,16 @@ def test_permissions_hold_on_all_shards(start_shards):
     assert error_of(client.read()).startswith("NOPERM")
 
 
+def test_a_query_has_the_priority_of_its_user_on_all_shards(start_shards):
+    shards = start_filled(start_shards, 20, args=STEADY | {"runtime.priority.user-priorities": "batch low"})
+    ok(shards.leader(0).command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all"))
+    with shards.leader(0).client() as client, shards.leader(1).client() as other:
+        ok(client.command("AUTH", "batch", ""))
+        before = int(info(other, "runtime")["requests_low"])
+        assert client.pipeline([ALL] * 50) == [all_of(20)] * 50
+        assert int(info(other, "runtime")["requests_low"]) >= before + 50
+
+
 def test_queries_are_complete_while_a_cluster_grows_into_shards():
     shards = Shards()
     shards.clusters.append(shards.new_cluster().start())
