@@ -69,6 +69,19 @@ def test_a_node_is_not_ready_without_the_indexes_that_it_has_caught_up_on(start_
     wait_until("the node is ready", lambda: restarted.status()["ready"] == "yes")
 
 
+def test_a_node_that_regains_its_quorum_is_ready_while_it_builds_a_new_index(start_cluster):
+    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "fault.file-layer": "no"})
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    wait_until("the node is ready", lambda: follower.status()["ready"] == "yes")
+    ok(follower.command("FAULT.INJECT", "stalled-indexer"))
+    partition = ok(follower.command("FAULT.INJECT", "partition"))
+    wait_until("the node is not ready", lambda: follower.status()["ready"] == "no")
+    ok(leader.command(*CREATE))
+    ok(follower.command("FAULT.CLEAR", partition))
+    wait_condition(follower, "index-building")
+    wait_until("the node is ready", lambda: follower.status()["ready"] == "yes")
+
+
 def test_search_waits_for_the_last_node_of_version_0_9(start_cluster, pytestconfig):
     """`make test-upgrade` passes the real version 0.9. Otherwise this build stands in for it, at feature level 1."""
     cluster = start_cluster(STEADY | {HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())

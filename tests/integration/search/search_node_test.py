@@ -1,4 +1,5 @@
 """Search on one node: every way in which a document changes, transactions, users, builds, memory and crashes."""
+import math
 import os
 import pathlib
 import signal
@@ -189,6 +190,29 @@ def test_pages_and_scores_do_not_depend_on_the_indexer(client):
     client.command("FAULT.CLEAR")
     settle(client)
     assert queued == client.pipeline(queries) and queued[0][0] == 44
+
+
+def test_scores_are_bm25_over_the_live_documents(client, chance):
+    def bm25(word, words):
+        having = sum(word in other for other in texts.values())
+        idf = math.log(1 + (len(texts) - having + 0.5) / (having + 0.5))
+        length = len(words) * len(texts) / sum(map(len, texts.values()))
+        return idf * words.count(word) * 2.2 / (words.count(word) + 1.2 * (0.25 + 0.75 * length))
+
+    texts, vocabulary = {}, ["cat", "dog", "bird", "fish", "frog"]
+    ok(client.command(*CREATE))
+    for step in range(30):
+        if step == 20:
+            stall(client)  # Some documents are now in segments, and others in the queue.
+        for key in (f"d:{chance.randrange(60)}" for _ in range(8)):
+            texts[key] = chance.choices(vocabulary, k=chance.randrange(6))
+            ok(client.command("HSET", key, "x", " ".join(texts[key])) if texts[key] else client.command("DEL", key))
+            if not texts[key]:
+                del texts[key]
+        asked = chance.sample(vocabulary, 2)
+        _, *hits = ok(client.command("FT.SEARCH", "i", "|".join(asked), "WITHSCORES", "NOCONTENT", "LIMIT", 0, 60))
+        assert {key.decode(): float(score) for key, score in zip(hits[::2], hits[1::2])} == pytest.approx(
+            {key: sum(bm25(word, words) for word in asked) for key, words in texts.items() if {*asked} & {*words}})
 
 
 def test_deep_pages_have_their_documents(client, chance):
