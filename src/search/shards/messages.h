@@ -37,7 +37,7 @@ struct ShardRequest {
   }
   static auto Fields(auto& r) {
     return std::tie(r.kind, r.index, r.definition, r.timeout_ms, r.priority, r.args, r.actor,
-                    r.cursor);
+                    r.cursor, r.notes_access);
   }
 
   Kind kind = Kind::kSearch;
@@ -46,12 +46,13 @@ struct ShardRequest {
   int64_t timeout_ms = 0;
   scheduler::Priority priority = scheduler::Priority::kNormal;
   std::vector<std::string> args = {};  // For kSearch: the query and its options.
-  shards::Actor actor = {};            // For kDelete.
+  shards::Actor actor = {};            // The user whose permissions the client's node has checked.
   uint64_t cursor = 0;                 // For kDelete: 0, or the cursor of the previous reply.
+  bool notes_access = true;            // For kSearch; see QueryOptions.
 };
 
 // A shard sends a status instead of this reply if a later attempt may succeed. kNotFound then means
-// that its definition of the index differs.
+// that its definition of the index or of the user differs.
 struct ShardReply {
   static auto Fields(auto& r) { return std::tie(r.slots, r.error, r.cursor, r.body); }
 

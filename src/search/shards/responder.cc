@@ -10,6 +10,7 @@
 #include "base/fields.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
+#include "commands/acl/users.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/feature_level.h"
@@ -108,6 +109,10 @@ void ShardResponder::Job::Run() {
   if (owner_.local_.store->state()->owned.empty()) return Finish(Encode(ShardReply()));
   if (node_.feature_level() < keyspace::kSearchLevel)
     return Finish(Status(StatusCode::kBusy, "it is not at feature level 2 yet"));
+  // The client's node may have outdated users, for good if its shard has been removed.
+  const acl::AclUserRef user = owner_.server_.users->Find(request_.actor.user);
+  if (user == nullptr || user->digest != request_.actor.digest)
+    return Finish(Status(StatusCode::kNotFound, "it has other rules for this user"));
   const std::shared_ptr<Index> index = service_.Find(request_.index);
   if (index == nullptr || index->checksum() != request_.definition)
     return Finish(Status(StatusCode::kNotFound, "it does not have the index's definition yet"));
@@ -115,8 +120,10 @@ void ShardResponder::Job::Run() {
 
   keyspace::DueKeys due = path.reads.NewDueKeys();
   uint64_t version = 0;
-  const Result<std::string> body =
-      Read(*index, {.patience = patience_, .due = &due, .busy_version = &version});
+  const Result<std::string> body = Read(*index, {.patience = patience_,
+                                                 .due = &due,
+                                                 .notes_access = request_.notes_access,
+                                                 .busy_version = &version});
   if (body.status().code() == StatusCode::kBusy &&
       !patience_.EndedAt(owner_.local_.clock->MonotonicNs()))
     return service_.Await(*index, version, patience_, [this] { Schedule(); });

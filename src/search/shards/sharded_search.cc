@@ -49,9 +49,10 @@ void ShardedSearch::Stop() {
 }
 
 void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Request& request) {
-  const auto replies =
-      Collect(ctx, index,
-              {.timeout_ms = request.timeout_ms, .args = {ctx.args.begin() + 2, ctx.args.end()}});
+  const auto replies = Collect(ctx, index,
+                               {.timeout_ms = request.timeout_ms,
+                                .args = {ctx.args.begin() + 2, ctx.args.end()},
+                                .notes_access = ctx.db.access().notes_access});
   if (!replies) return;
   const Result<Answer> page = MergeAnswers(request, *replies);
   page.ok() ? ReplyAnswer(request, *page, ctx.reply) : ctx.reply.Error(page.status().message());

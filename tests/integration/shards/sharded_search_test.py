@@ -181,6 +181,30 @@ def test_permissions_hold_on_all_shards(start_shards):
     assert error_of(client.read()).startswith("NOPERM")
 
 
+def test_a_removed_shard_does_not_search_for_users_that_have_changed(start_shards):
+    shards = start_filled(start_shards, 20, balanced=False)
+    kept, removed = shards.servers
+    ok(kept.command("ACL", "SETUSER", "app", "on", "nopass", "+@all", "~*"))
+    succeeded(ctl("shard", "remove", "--yes", 2, node=kept))
+    ok(kept.command("ACL", "DELUSER", "app"))
+    with kept.client() as admin, removed.client() as default, removed.client() as app:
+        ok(admin.command("CONFIG", "SET", "requirepass", "new"))
+        ok(app.command("AUTH", "app", ""))
+        for client in (default, app):
+            assert "other rules for this user" in error_of(client.command("FT.SEARCH", "docs", "*", "TIMEOUT", 1000))
+
+
+def test_a_query_does_not_touch_keys_for_a_client_that_forbids_it(start_shards):
+    shards = start_filled(start_shards, 20, args={"maxmemory-policy": "allkeys-lfu"})
+    key = shards.key_on(1, "doc:")
+    with shards.leader(0).client() as client:
+        ok(client.command("CLIENT", "NO-TOUCH", "ON"))
+        ok(shards.command("HSET", key, "n", 100))
+        before = shards.leader(1).command("OBJECT", "FREQ", key)
+        assert client.pipeline([("FT.SEARCH", "docs", "@n:[100 100]")] * 50)[-1][0] == 1
+        assert shards.leader(1).command("OBJECT", "FREQ", key) <= before
+
+
 def test_a_query_has_the_priority_of_its_user_on_all_shards(start_shards):
     shards = start_filled(start_shards, 20, args=STEADY | {"runtime.priority.user-priorities": "batch low"})
     ok(shards.leader(0).command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all"))
