@@ -615,11 +615,14 @@ std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
 
 std::string_view Admission::WriteError(const SessionState& session, const Request& request,
                                        bool adds_data) const {
+  return request.on_replica ? kReadOnlyError : WriteError(session.import_id(), adds_data);
+}
+
+std::string_view Admission::WriteError(uint64_t import_id, bool adds_data) const {
   if (node_->storage_failed()) return kStorageFailedError;
   if (adds_data && node_->short_of_space()) return kShortOfSpaceError;
-  if (request.on_replica) return kReadOnlyError;
-  if (session.import_id() != keyspace_.import_id()) [[unlikely]]
-    return session.import_id() == 0 ? kImportModeError : kImportEndedError;
+  if (import_id != keyspace_.import_id()) [[unlikely]]
+    return import_id == 0 ? kImportModeError : kImportEndedError;
   const uint8_t why = no_writes_.load(std::memory_order_relaxed);
   if (why == 0) return {};
   if ((why & kDisputed) != 0) return kDisputedError;

@@ -278,6 +278,8 @@ class Admission {
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
   std::string_view WriteError(const SessionState& session, const Request& request,
                               bool adds_data = true) const;
+  // Returns the error for an internal write on a client's behalf, or an empty string.
+  std::string_view WriteError(uint64_t import_id, bool adds_data) const;
   // Returns false if Admit would refuse or redirect the batch's blocked command. Takes no lock.
   bool Serves(const Batch& batch) const;
   // Returns true if Serves() would return true for every batch. Takes no lock.

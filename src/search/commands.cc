@@ -23,6 +23,7 @@
 #include "commands/shared_state.h"
 #include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
+#include "net/resp/reply_check.h"
 #include "request/internal_write.h"
 #include "request/request_path.h"
 #include "request/thread_state.h"
@@ -117,24 +118,31 @@ IndexRef FindIndexToDrop(Context& ctx) {
   return index;
 }
 
+// What FT.DROPINDEX DD keeps while it waits for the shards.
+struct Deletion {
+  std::weak_ptr<search::Index> index;  // Another index may take its name meanwhile.
+  std::shared_ptr<void> on_shards = {};
+};
+
 // Returns false, after replying or suspending the call, if not all documents were deleted.
-bool DeleteIndexedKeys(Context& ctx) {
+bool DeleteIndexedKeys(Context& ctx, const IndexRef& index) {
   const auto fail = [&ctx](std::string_view error) {
     ctx.reply.Error(error);
     return false;
   };
-  if (ctx.detached == nullptr) return fail("ERR DD is not allowed in a transaction or script");
-  const IndexRef index = FindIndexToDrop(ctx);
-  if (index == nullptr) return false;
+  std::shared_ptr<void>& state = ctx.detached->state;
+  if (state == nullptr) state = std::make_shared<Deletion>(Deletion{.index = index});
+  Deletion& deletion = *static_cast<Deletion*>(state.get());
   for (uint64_t cursor = 0;;) {
-    if (index->state().dropped) return fail(kUnknownIndex);
+    if (deletion.index.lock() != index || index->state().dropped) return fail(kUnknownIndex);
     // The user may lose its rights between two steps.
     if (!RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyDelete)) return false;
-    // A definition that cannot be read does not say which keys are its documents.
-    if (index->schema()->fields.empty()) return fail(index->state().fault.message());
-    if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, *index);
+    if (auto* const shards = ShardsOf(ctx))
+      return shards->DeleteDocuments(ctx, *index, &deletion.on_shards);
+    if (const Status admitted = search::AdmitDeletion(*ctx.server->path, *index); !admitted.ok())
+      return fail(admitted.message());
     const request::WriteResult step = request::ExecuteInternalWrite(
-        ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index->schema(), cursor));
+        ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index, cursor));
     if (!step.ok()) return fail(step.status().message());
     cursor = step->count;
     if (cursor == 0) return true;
@@ -147,12 +155,23 @@ void FtDropIndex(Context& ctx) {
   // redis-py 5 sends an empty argument in place of DD.
   const bool keeps = ctx.args.size() == 2 || (ctx.args.size() == 3 && ctx.args[2].empty());
   if (!keeps && !deletes) return ctx.reply.Error(kSyntaxError);
-  if (ctx.detached != nullptr && !ctx.session->user().permissions.unrestricted()) {
-    const IndexRef index = FindIndexToDrop(ctx);
-    if (index == nullptr || !RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyAccess)) return;
+  const std::vector<std::string> drop = {std::string(kIndexCommand), std::string(ctx.args[1])};
+  if (ctx.detached == nullptr) {
+    return deletes ? ctx.reply.Error("ERR DD is not allowed in a transaction or script")
+                   : ChangeDefinition(ctx, drop);
   }
-  if (deletes && !DeleteIndexedKeys(ctx)) return;
-  ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(ctx.args[1])});
+  if (keeps && ctx.session->user().permissions.unrestricted()) return ChangeDefinition(ctx, drop);
+  const IndexRef index = FindIndexToDrop(ctx);
+  if (index == nullptr || !RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyAccess)) return;
+  if (keeps) return ChangeDefinition(ctx, drop);
+  if (!DeleteIndexedKeys(ctx, index)) return;
+  const request::WriteResult dropped =
+      request::ExecuteInternalWrite(ctx.server->path->node, 0, drop);
+  if (dropped.ok()) return ctx.reply.Ok();
+  const std::string_view error = dropped.status().message();
+  if (error == kUnknownIndex) return ctx.reply.Error(error);
+  ctx.reply.Error(std::string(resp::ErrorCode(error)) +
+                  " the documents are deleted, but the index may still exist; repeat the command");
 }
 
 void FtList(Context& ctx) {
@@ -267,7 +286,7 @@ constexpr CommandSpec kSearchCommands[] = {
           "8.0.0", "O(N) where N is the number of documents that the query's parts match",
           "Returns the documents that match a query."},
          kQueryTraits),
-    Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -4,
+    Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -5,
          kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(1)", "Deletes some documents of a search index."},
          {.feature_level = keyspace::kSearchLevel, .events = {'g', "del", EventRule::kRemoves}}),

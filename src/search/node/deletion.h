@@ -7,17 +7,23 @@
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "commands/core/command.h"
-#include "search/language/schema.h"
+#include "request/request_path.h"
+#include "search/node/index.h"
 
 namespace kiwi::search {
 
-// `_index-delete cursor (HASH | JSON) prefix...` replies with the next cursor, or 0 at the end. It
-// replies TRYAGAIN, and does nothing, while a slot is being handed over to another shard.
-inline constexpr std::string_view kDeleteDocumentsCommand = "_index-delete";
+// `_dropindex-dd name cursor (HASH | JSON) prefix...` replies with the next cursor, or 0 at the
+// end. It replies TRYAGAIN, and does nothing, while a slot is being handed over to another shard.
+// The index's name only serves an operator who searches the log for a mistake.
+inline constexpr std::string_view kDeleteDocumentsCommand = "_dropindex-dd";
 
+// Call this before each step, because the node may have stopped taking writes since the command was
+// admitted. Fails with the error for the client, such as TRYAGAIN during CLIENT PAUSE. Thread-safe.
+Status AdmitDeletion(const request::RequestPath& path, const Index& index);
 // The first step has the cursor 0.
-std::vector<std::string> MakeDeleteDocumentsCommand(const Schema& schema, uint64_t cursor);
+std::vector<std::string> MakeDeleteDocumentsCommand(const Index& index, uint64_t cursor);
 // The handler of kDeleteDocumentsCommand.
 void DeleteDocuments(commands::Context& ctx);
 

@@ -154,12 +154,12 @@ Result<std::string> ShardResponder::Job::Read(Index& index, QueryOptions options
 }
 
 void ShardResponder::Job::Delete(const Index& index) {
-  // A definition that cannot be read does not say which keys are its documents.
-  if (index.schema()->fields.empty()) return Fail(index.state().fault);
+  if (const Status admitted = AdmitDeletion(*owner_.server_.path, index); !admitted.ok())
+    return Fail(admitted);
   NoteSlots();
   raft::Node& node = node_;  // The job may be gone once the write is proposed.
   request::InternalWrite::ProposeForUser(
-      node, MakeDeleteDocumentsCommand(*index.schema(), request_.cursor), request_.actor.user,
+      node, MakeDeleteDocumentsCommand(index, request_.cursor), request_.actor.user,
       request_.actor.digest, [this](const request::WriteResult& step) {
         if (step.ok()) return Succeed({}, step->count);
         const StatusCode code = step.status().code();

@@ -19,6 +19,10 @@ namespace {
 constexpr std::chrono::milliseconds kGatherTimerPeriod(10);
 constexpr std::chrono::seconds kGatherTimerIdleTime(10);  // The idle thread then ends.
 
+std::shared_ptr<void>* StateOfCall(const commands::Context& ctx) {
+  return ctx.detached == nullptr ? nullptr : &ctx.detached->state;
+}
+
 }  // namespace
 
 struct ShardedSearch::Call {
@@ -49,7 +53,7 @@ void ShardedSearch::Stop() {
 }
 
 void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Request& request) {
-  const auto replies = Collect(ctx, index,
+  const auto replies = Collect(ctx, index, StateOfCall(ctx),
                                {.timeout_ms = request.timeout_ms,
                                 .args = {ctx.args.begin() + 2, ctx.args.end()},
                                 .notes_access = ctx.db.access().notes_access});
@@ -60,26 +64,30 @@ void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Req
 
 void ShardedSearch::Describe(commands::Context& ctx, const Index& index) {
   const auto replies =
-      Collect(ctx, index, {.kind = ShardRequest::Kind::kInfo, .timeout_ms = kDefaultTimeoutMs});
+      Collect(ctx, index, StateOfCall(ctx),
+              {.kind = ShardRequest::Kind::kInfo, .timeout_ms = kDefaultTimeoutMs});
   if (!replies) return;
   const Result<IndexInfo> info = MergeInfos(*replies);
   info.ok() ? ReplyInfo(index.name(), *index.schema(), *info, ctx.reply)
             : ctx.reply.Error(info.status().message());
 }
 
-bool ShardedSearch::DeleteDocuments(commands::Context& ctx, const Index& index) {
-  return Collect(ctx, index, {.kind = ShardRequest::Kind::kDelete, .timeout_ms = kDefaultTimeoutMs})
+bool ShardedSearch::DeleteDocuments(commands::Context& ctx, const Index& index,
+                                    std::shared_ptr<void>* state) {
+  return Collect(ctx, index, state,
+                 {.kind = ShardRequest::Kind::kDelete, .timeout_ms = kDefaultTimeoutMs})
       .has_value();
 }
 
 std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context& ctx,
                                                               const Index& index,
+                                                              std::shared_ptr<void>* state,
                                                               ShardRequest request) {
-  if (ctx.detached == nullptr) {
+  if (state == nullptr) {
     ctx.reply.Error("ERR with shards, a transaction or script cannot query an index");
     return std::nullopt;
   }
-  auto call = std::static_pointer_cast<Call>(ctx.detached->state);
+  auto call = std::static_pointer_cast<Call>(*state);
   MutexLock lock(mu_);
   // The index may have been replaced while the call was suspended.
   if (call == nullptr || call->gather.request().definition != index.checksum()) {
@@ -89,7 +97,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     call =
         std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
     call->abandoned = ctx.detached->abandoned;
-    ctx.detached->state = call;
+    *state = call;
   }
   if (const std::optional<Status>& outcome = call->gather.outcome()) {
     if (outcome->ok()) return call->gather.replies();

@@ -38,17 +38,20 @@ class ShardedSearch {
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
   void Search(commands::Context& ctx, const Index& index, const Request& request);
   void Describe(commands::Context& ctx, const Index& index);
-  // Works like Search, but returns true without a reply once all documents are deleted.
-  bool DeleteDocuments(commands::Context& ctx, const Index& index);
+  // Works like Search, but returns true without a reply once all documents are deleted. It keeps
+  // its progress in `*state`, which the caller must keep between the runs of its handler.
+  bool DeleteDocuments(commands::Context& ctx, const Index& index, std::shared_ptr<void>* state);
 
  private:
   struct Call;
   using CallRef = std::shared_ptr<Call>;
 
-  // Returns the replies that cover all slots. They point into the call's state. Returns nullopt
-  // after it has suspended the call, or has replied with an error.
+  // Returns the replies that cover all slots. They point into `*state`, which is null unless the
+  // call is detached. Returns nullopt after it has suspended the call, or has replied with an
+  // error.
   std::optional<std::vector<ShardReply>> Collect(commands::Context& ctx, const Index& index,
-                                                 ShardRequest request) KIWI_EXCLUDES(mu_);
+                                                 std::shared_ptr<void>* state, ShardRequest request)
+      KIWI_EXCLUDES(mu_);
   // Sends the requests that are due, and resumes the call if its handler has something to do.
   void Advance(const CallRef& call) KIWI_EXCLUDES(mu_);
   OnDemandThread::Pause AdvanceAll() KIWI_EXCLUDES(mu_);

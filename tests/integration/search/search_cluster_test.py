@@ -44,6 +44,26 @@ def test_every_node_finds_what_any_node_has_acknowledged(start_cluster):
     wait_equal([first, second])
 
 
+def test_dd_stops_between_two_steps(start_cluster):
+    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "fault.file-layer": "no"})
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    ok(leader.command("EVAL", "for i = 1, 100000 do redis.call('HSET', 'd:' .. i, 'n', i) end return 1", 0))
+    ok(leader.command(*CREATE))
+    wait_equal(cluster.servers)
+    ok(follower.command("FAULT.INJECT", "delay", 100))
+    for stop, resume, code in (("CONFIG SET read-only yes", "CONFIG SET read-only no", "READONLY"),
+                               ("CLIENT PAUSE 600000 WRITE", "CLIENT UNPAUSE", "TRYAGAIN")):
+        keys = leader.command("DBSIZE")
+        with follower.client() as client:
+            client.send(b"FT.DROPINDEX i DD\r\n")
+            wait_until("the deletion runs", lambda: leader.command("DBSIZE") < keys)
+            ok(follower.command(*stop.split()))
+            assert error_of(client.read()).startswith(code) and leader.command("DBSIZE") > 0
+        ok(follower.command(*resume.split()))
+    ok(follower.command("FAULT.CLEAR"))
+    assert follower.command("FT.DROPINDEX", "i", "DD") == "OK" and leader.command("DBSIZE") == 0
+
+
 def test_a_node_is_not_ready_without_the_indexes_that_it_has_caught_up_on(start_cluster):
     cluster = start_cluster(STEADY | {"fault.enabled": "yes", "fault.file-layer": "no"})
     leader, (running, restarted) = cluster.leader(), cluster.followers()

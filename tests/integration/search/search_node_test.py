@@ -10,6 +10,7 @@ import pytest
 
 from testing import replication
 from testing.cluster import wait_condition
+from testing.ctl import ctl, succeeded
 from testing.exposition import probe
 from testing.migration import as_importer
 from testing.ports import free_port
@@ -378,6 +379,14 @@ def test_dd_deletes_the_documents_also_on_a_redis_replica(node, client, referenc
     assert sorted(client.command("KEYS", "*")) == sorted(reference.command("KEYS", "*")) == [
         b"d:string", b"last", b"other"]
     assert not [name for name in info(reference, "errorstats") if name.startswith("errorstat_")]
+
+
+def test_the_log_shows_where_dd_began(node, client, tmp_path):
+    client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
+    succeeded(ctl("archive", tmp_path / "archive", "--once", node=node))
+    ok(client.command("FT.DROPINDEX", "i", "DD"))
+    succeeded(ctl("archive", tmp_path / "archive", "--once", node=node))
+    assert "_dropindex-dd i 0 " in succeeded(ctl("log", tmp_path / "archive", "--match", "dropindex")).lower()
 
 
 def test_without_an_index_there_is_no_thread_and_no_memory(node, client):

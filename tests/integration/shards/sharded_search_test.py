@@ -191,7 +191,7 @@ def test_a_removed_shard_does_not_search_for_users_that_have_changed(start_shard
         ok(admin.command("CONFIG", "SET", "requirepass", "new"))
         ok(app.command("AUTH", "app", ""))
         for client in (default, app):
-            assert "other rules for this user" in error_of(client.command("FT.SEARCH", "docs", "*", "TIMEOUT", 1000))
+            assert error_of(client.command("FT.SEARCH", "docs", "*", "TIMEOUT", 1000)).startswith("TRYAGAIN")
 
 
 def test_a_query_does_not_touch_keys_for_a_client_that_forbids_it(start_shards):
@@ -274,6 +274,47 @@ def test_dropping_an_index_deletes_its_documents_while_slots_move(start_shards):
     await_migration(first, "success")
     assert shards.count_keys() == 51
     assert error_of(first.command(*ALL)) == "docs: no such index"
+
+
+def test_dd_respects_a_shard_that_takes_no_writes(start_shards):
+    shards = start_filled(start_shards, 20)
+    first, second = shards.servers
+    keys = second.command("DBSIZE")
+    ok(second.command("CONFIG", "SET", "read-only", "yes"))
+    assert error_of(first.command("FT.DROPINDEX", "docs", "DD")).startswith("READONLY")
+    ok(second.command("CONFIG", "SET", "read-only", "no"))
+    ok(second.command("CLIENT", "PAUSE", 600_000, "WRITE"))
+    assert "a pause" in error_of(first.command("FT.DROPINDEX", "docs", "DD"))
+    assert second.command("DBSIZE") == keys > 0
+    ok(second.command("CLIENT", "UNPAUSE"))
+    assert first.command("FT.DROPINDEX", "docs", "DD") == "OK" and shards.count_keys() == 0
+
+
+def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
+    shards = start_filled(start_shards, 20)
+    first, second = shards.servers
+    fill(shards, [("HSET", f"other:{n}", "n", n) for n in range(30)])
+    ok(first.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    ok(shards.admin(*migrate_command(second, 0, 100)))
+    await_migration(first, "frozen")
+    with second.client() as client, first.client() as other:
+        client.send(b"FT.DROPINDEX docs DD\r\n")
+        wait_until("the deletion has begun", lambda: second.command("KEYS", "doc:*") == [])
+        other.pipeline([("FT.DROPINDEX", "docs"), ("FT.CREATE", "docs", "PREFIX", 1, "other:", "SCHEMA", "n", "TAG")])
+        ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+        assert error_of(client.read())
+    assert count_documents(first) == 30
+
+
+def test_dd_says_that_the_documents_are_gone_if_the_index_stays(start_shards):
+    shards = start_shards()
+    first, second = shards.servers
+    shards.migrate(0, 1, 0, SLOTS // 2 - 1)
+    ok(first.command(*CREATE))
+    fill(shards, [document(n) for n in range(20)])
+    first.kill()
+    assert "the documents are deleted" in error_of(second.command("FT.DROPINDEX", "docs", "DD"))
+    assert second.command("DBSIZE") == 0
 
 
 @pytest.mark.slow
