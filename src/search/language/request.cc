@@ -157,6 +157,11 @@ bool Request::keeps_order() const {
 
 Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
                              std::span<const std::string_view> arguments) {
+  // With shards, each gets a copy of the arguments, even of those that have no effect.
+  size_t bytes = 0;
+  for (const std::string_view argument : arguments) bytes += argument.size();
+  if (bytes > kQueryBytesMax)
+    return Refusal("A query with its options is limited to {} bytes", kQueryBytesMax);
   Request request;
   request.schema = std::move(schema);
   Arguments args(arguments);

@@ -23,6 +23,9 @@
 namespace kiwi::search {
 namespace {
 
+// A parsed path takes up to 60 times the size of its text, and maxmemory does not count it.
+constexpr size_t kPathsBytesMax = size_t{32} << 10;
+
 constexpr size_t kPrefixesMax = 1'024;
 constexpr size_t kStopwordsMax = 8'192;
 
@@ -162,7 +165,11 @@ Result<Field> ParseField(const Schema& schema, Arguments& args) {
     KIWI_RETURN_IF_ERROR(ParseVectorOptions(args, &field.vector));
   KIWI_RETURN_IF_ERROR(ParseFieldOptions(args, &field));
   if (schema.on_json) {
-    json::Meter meter = json::Meter::Unlimited();  // The definition's size is bounded.
+    size_t bytes = field.identifier.size();
+    for (const Field& other : schema.fields) bytes += other.identifier.size();
+    if (bytes > kPathsBytesMax)
+      return Refusal("The paths of an index are limited to {} bytes", kPathsBytesMax);
+    json::Meter meter = json::Meter::Unlimited();
     Result<json::Path> path = json::Path::Parse(field.identifier, meter);
     if (!path) {
       return Refusal("Invalid JSONPath '{}' in attribute '{}'", field.identifier, field.name);

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/text.h"
 #include "commands/shared_state.h"
 
 namespace kiwi::search {
@@ -32,7 +33,8 @@ std::string DescribeBuild(const Indexes& indexes, bool loading) {
     const Index::State state = index->state();
     if (state.built || state.dropped || (state.cause == Index::Cause::kLoading) != loading)
       continue;
-    return fmt::format("queries need the search index {}, of which {} % are built", index->name(),
+    return fmt::format("queries need the search index {}, of which {} % are built",
+                       Printable(index->name(), 256),
                        index->Describe().scanned_slots * 100 / kSlotCount);
   }
   return {};
@@ -179,7 +181,7 @@ void Service::CheckConditions(health::ConditionList& out) {
     if (fault.ok()) fault = index->state().fault;
   }
   // Leave out the code of the error reply.
-  out.Check(kIndexFailed, std::string(fault.message().substr(fault.message().find(' ') + 1)));
+  out.Check(kIndexFailed, Printable(fault.message().substr(fault.message().find(' ') + 1), 2048));
 }
 
 void Service::AddStats(metrics::Report& out) {

@@ -56,6 +56,9 @@ TEST(SearchLanguageTest, RefusesBadSchemas) {
       {"SCHEMA a TEXT PHONETIC dm:en", "PHONETIC is not supported"},
       {"SCHEMA a GEOSHAPE", "GEOSHAPE is not supported"},
       {wide, "limited to 256 fields"},
+      {"ON JSON SCHEMA $." + std::string(20'000, 'a') + " TAG $." + std::string(20'000, 'b') +
+           " TAG",
+       "limited to 32768 bytes"},
       // Only the stored form, which repeats the name, is too long.
       {"SCHEMA " + std::string(kDefinitionBytesMax / 2, 'a') + " TAG", "limited to 262144 bytes"},
   };
@@ -93,8 +96,10 @@ TEST(SearchLanguageTest, RefusesBadRequests) {
       {Repeated("-", 100'000), "limited to 64 levels"},
       {Repeated("@t:", 100'000), "limited to 64 levels"},
       {"@g:{" + Repeated("x|", kQueryClausesMax) + "x}", "limited to 65536 clauses"},
-      {Repeated("@n:[$p] ", 20) + "\tPARAMS\t2\tp\t" + std::string(kQueryBytesMax, '0'),
-       "limited to 16777216 bytes"},
+      {Repeated("@n:[$p] ", 20) + "\tPARAMS\t2\tp\t" + std::string(kQueryBytesMax / 8, '0'),
+       "parameters is limited to 16777216 bytes"},
+      {"*\tPARAMS\t2\tunused\t" + std::string(kQueryBytesMax, '0'),
+       "options is limited to 16777216 bytes"},
   };
   for (const auto& [args, error] : cases) {
     EXPECT_THAT(std::string(ParseRequest(schema, Split(args, '\t')).status().message()),
