@@ -399,6 +399,8 @@ Status ServerImport::Check() {
                                                        : Result<Value>(Value{.text = info_}));
     KIWI_RETURN_IF_ERROR(CheckSource(&server, own.text));
     needs.memory_bytes += InfoNumber(own.text, "used_memory_dataset");
+    // Other servers count their indexes as a part of the data set.
+    if (SourceIsKiwi()) needs.memory_bytes += InfoNumber(own.text, "search_used_memory_indexes");
     for (const auto& [db, keys] : KeysByDatabase(own.text)) {
       needs.databases.insert(db);
       needs.keys += keys;

@@ -126,6 +126,8 @@ bool ChangesDefinition(std::string_view command_name) {
 
 Status IndexCopier::Read() {
   KIWI_ASSIGN_OR_RETURN(const client::Value names, source_({"FT._LIST"}));
+  if (names.error && !wanted_.empty())
+    return {StatusCode::kUnavailable, "the source no longer lists its indexes: " + names.text};
   // Any other error means that the source has no search.
   if (names.error_code() == "NOPERM") ReportOnce("the search indexes", names.text);
   Definitions wanted;

@@ -7,8 +7,9 @@ import pytest
 from testing import paths
 from testing.ctl import RunningImport, ctl, succeeded
 from testing.migration import managed_url
-from testing.resp import as_dict, ok
+from testing.resp import as_dict, info, ok
 from testing.server import Reference
+from testing.wait import wait_until
 
 HASHES = ("hashes PREFIX 2 a: b: LANGUAGE german SCORE 0.5 STOPWORDS 1 der SCHEMA t AS tag TAG SEPARATOR ; "
           "CASESENSITIVE INDEXEMPTY x TEXT WEIGHT 2 NOSTEM SORTABLE UNF g GEO INDEXMISSING n NUMERIC SORTABLE NOINDEX")
@@ -22,8 +23,8 @@ def create(server, definition):
 
 def definitions(server):
     infos = {name: as_dict(server.command("FT.INFO", name)) for name in server.command("FT._LIST")}
-    return {name: [info.get(part) for part in ("index_definition", "attributes", "stopwords_list")]
-            for name, info in infos.items()}
+    return {name: [fields.get(part) for part in ("index_definition", "attributes", "stopwords_list")]
+            for name, fields in infos.items()}
 
 
 @pytest.mark.parametrize("sharded", [False, True], ids=["one node", "shards"])
@@ -59,6 +60,17 @@ def test_indexes_that_cannot_be_read_stop_the_import(node, start_node):
     assert node.command("DBSIZE") == 0
     done = ctl("import", "--keep-going", url, node=node)
     assert done.returncode == 1 and done.stderr.count("not imported: ") == 1 and node.command("DBSIZE") == 1, done
+
+
+def test_the_plan_counts_the_memory_of_indexes(start_node):
+    source = start_node()
+    create(source, "vectors SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1024 DISTANCE_METRIC L2")
+    with source.client() as client:
+        client.pipeline([("HSET", n, "v", bytes(4096)) for n in range(1000)])
+        wait_until("the index is built", lambda: info(client, "search")["search_documents"] == "1000")
+        keys = int(info(client, "memory")["used_memory_dataset"])
+    done = ctl("import", "--dry-run", f"redis://127.0.0.1:{source.port}", node=start_node({"maxmemory": keys * 3 // 2}))
+    assert done.returncode == 1 and "maxmemory" in done.stderr, done
 
 
 def test_the_rdb_data_of_search_modules_is_skipped(node, tmp_path):
