@@ -23,9 +23,10 @@ constexpr health::Kind kRecovering = {"recovering", health::Severity::kDegraded,
 constexpr health::Kind kRecovered = {
     "recovered-after-power-cut", health::Severity::kWarning, health::kNoEffect,
     "check the last writes before the crash; raft.fsync always prevents such a loss"};
-constexpr health::Kind kCacheEmptied = {
-    "cache-emptied", health::Severity::kWarning, health::kNoEffect,
-    "repeat recent changes of ACL users and of settings, and load the functions again"};
+constexpr health::Kind kCacheEmptied = {"cache-emptied", health::Severity::kWarning,
+                                        health::kNoEffect,
+                                        "repeat recent changes of ACL users and of settings, and "
+                                        "recreate functions and search indexes"};
 
 constexpr int64_t kJobTickMs = 200;
 // A cluster must have been without a leader this long, because an election may still succeed.
