@@ -41,13 +41,9 @@ class Directories {
 
 class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
  public:
-  OrderedWal(std::unique_ptr<leveldb::WritableFile> target, std::string path, WalOrder* order,
-             const Directories* directories)
-      : File(path),
-        target_(std::move(target)),
-        path_(std::move(path)),
-        order_(order),
-        directories_(directories) {
+  OrderedWal(std::unique_ptr<leveldb::WritableFile> target, const std::string& path,
+             WalOrder* order)
+      : File(path), target_(std::move(target)), order_(order) {
     order_->Add(this);
   }
   ~OrderedWal() override { order_->Remove(this); }
@@ -63,11 +59,6 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
     return target_->Close();
   }
   leveldb::Status Sync() override {
-    if (!name_is_durable_) {
-      const Status status = directories_->SyncParent(path_);
-      if (!status.ok()) return ToLevel(status);
-      name_is_durable_ = true;
-    }
     const uint64_t covered = size();
     const leveldb::Status s = target_->Sync();
     if (s.ok()) Synced(covered);
@@ -79,10 +70,7 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
 
  private:
   std::unique_ptr<leveldb::WritableFile> target_;
-  const std::string path_;
   WalOrder* const order_;
-  const Directories* const directories_;
-  bool name_is_durable_ = false;
 };
 
 class ReadFile final : public leveldb::RandomAccessFile {
@@ -118,14 +106,16 @@ class LevelEnv final : public leveldb::EnvWrapper {
 
   leveldb::Status NewWritableFile(const std::string& path,
                                   leveldb::WritableFile** result) override {
-    if (!IsWalPath(path)) return EnvWrapper::NewWritableFile(path, result);
-    if (Status status = order_->SyncOpen(); !status.ok()) return ToLevel(status);
-    leveldb::WritableFile* file = nullptr;
-    const leveldb::Status s = EnvWrapper::NewWritableFile(path, &file);
+    const bool is_wal = IsWalPath(path);
+    if (const Status status = is_wal ? order_->SyncOpen() : Status(); !status.ok())
+      return ToLevel(status);
+    leveldb::WritableFile* created = nullptr;
+    const leveldb::Status s = EnvWrapper::NewWritableFile(path, &created);
     if (!s.ok()) return s;
-    *result = std::make_unique<OrderedWal>(std::unique_ptr<leveldb::WritableFile>(file), path,
-                                           order_, &directories_)
-                  .release();
+    std::unique_ptr<leveldb::WritableFile> file(created);
+    if (const Status status = directories_.SyncParent(path); !status.ok()) return ToLevel(status);
+    if (is_wal) file = std::make_unique<OrderedWal>(std::move(file), path, order_);
+    *result = file.release();
     return s;
   }
 
@@ -223,15 +213,7 @@ class FaultWriter final : public leveldb::WritableFile {
   }
   leveldb::Status Close() override { return leveldb::Status::OK(); }
   leveldb::Status Flush() override { return leveldb::Status::OK(); }
-  leveldb::Status Sync() override {
-    // As in LevelDB's POSIX environment, make file names durable before the MANIFEST refers to
-    // them.
-    if (FileName(handle_.path).starts_with("MANIFEST")) {
-      const Status status = fault_fs_->SyncDirectory(handle_.session, ParentPath(handle_.path));
-      if (!status.ok()) return ToLevel(status);
-    }
-    return ToLevel(fault_fs_->Sync(handle_));
-  }
+  leveldb::Status Sync() override { return ToLevel(fault_fs_->Sync(handle_)); }
 
  private:
   FaultInjectionFs* fault_fs_;

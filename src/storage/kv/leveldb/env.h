@@ -18,8 +18,9 @@ std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 // Wraps `target`, or the operating system's files if it is null, and adds guarantees that LevelDB
 // lacks:
 //
-// - Write-ahead logs and their names become durable in order (wal_order.h).
-// - Renaming a file, such as CURRENT, is durable.
+// - Write-ahead logs become durable in order (wal_order.h).
+// - Creating or renaming a file makes its name durable. LevelDB syncs the directory only after it
+//   has appended the name to the MANIFEST, so a power cut could keep the edit and lose the file.
 // - Tables are read rather than memory-mapped, so that a failing disk causes an error instead of
 //   SIGBUS.
 //

@@ -13,6 +13,8 @@
 #include "base/random.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/factory.h"
+#include "storage/kv/leveldb/env.h"
+#include "storage/kv/wal_order.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 
@@ -439,6 +441,21 @@ TEST_P(Crash, KilledProcessLeavesSyncedState) {
   fault_fs_.Crash();  // Drops the cached view of the directory.
   Open();
   EXPECT_EQ(Consecutive(), 20);
+}
+
+// An edit of the MANIFEST that names a new file may reach the disk before anything is synced.
+TEST(LevelEnvTest, MakesNewNamesDurable) {
+  const testing::TempDir dir;
+  FaultInjectionFs fault_fs;
+  WalOrder order;
+  for (const char* const name : {"/000004.log", "/000005.ldb"}) {
+    const auto env = NewLevelEnv(NewLevelFaultEnv(&fault_fs), &fault_fs, &order);
+    leveldb::WritableFile* created = nullptr;
+    ASSERT_TRUE(env->NewWritableFile(dir.path() + name, &created).ok());
+    const std::unique_ptr<leveldb::WritableFile> file(created);
+    fault_fs.Crash();
+    EXPECT_TRUE(fault_fs.Exists(fault_fs.session(), dir.path() + name)) << name;
+  }
 }
 
 INSTANTIATE_TEST_SUITE_P(All, Crash, ::testing::Values("rocksdb", "leveldb"),
