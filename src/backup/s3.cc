@@ -1,19 +1,23 @@
-// libcurl signs the requests, but version 7.88 leaves parts of the canonical request to its caller.
-// So this file encodes the path, sorts and encodes the query, gives every parameter an equals sign,
-// and supplies the hash of the body. It also never suppresses a header such as Expect, because
-// libcurl would sign the header without sending it.
+// This file signs its requests itself. CURLOPT_AWS_SIGV4 leaves most of the canonical request to
+// its caller in libcurl 7.88, and in 8.14 signs a plus sign, which continuation tokens have, as a
+// space.
 #include "backup/s3.h"
 
 #include <curl/curl.h>
 #include <expat.h>
 #include <openssl/evp.h>
+#include <openssl/hmac.h>
+#include <openssl/sha.h>
+#include <spdlog/fmt/chrono.h>
 #include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
 
 #include <algorithm>
 #include <array>
 #include <cctype>
 #include <chrono>
 #include <cstdlib>
+#include <ctime>
 #include <fstream>
 #include <map>
 #include <memory>
@@ -113,10 +117,18 @@ std::vector<unsigned char> Digest(std::string_view bytes, const EVP_MD* algorith
   return digest;
 }
 
-std::string Sha256Hex(std::string_view bytes) {
-  std::string hex;
-  for (const unsigned char byte : Digest(bytes, EVP_sha256())) hex += fmt::format("{:02x}", byte);
-  return hex;
+std::string Hex(const std::vector<unsigned char>& bytes) {
+  return fmt::format("{:02x}", fmt::join(bytes, ""));
+}
+
+std::string Sha256Hex(std::string_view bytes) { return Hex(Digest(bytes, EVP_sha256())); }
+
+std::vector<unsigned char> HmacSha256(const std::vector<unsigned char>& key,
+                                      std::string_view text) {
+  std::vector<unsigned char> mac(SHA256_DIGEST_LENGTH);
+  HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()),
+       reinterpret_cast<const unsigned char*>(text.data()), text.size(), mac.data(), nullptr);
+  return mac;
 }
 
 std::string Md5Base64(std::string_view bytes) {
@@ -207,7 +219,7 @@ struct Request {
   std::string method;
   std::string url;
   TextMap query = {};
-  TextMap headers = {};
+  TextMap headers = {};  // Names are in lower case.
   std::string_view body;
 };
 
@@ -253,18 +265,53 @@ std::string HttpUrl(const Settings& settings, const ObjectName& name, const Text
   return url;
 }
 
+// Adds the headers of Signature Version 4, which covers all of `headers`. `url` is a result of
+// HttpUrl, so its path and its query are canonical.
+void Sign(std::string_view method, std::string_view url, const Settings& settings,
+          TextMap& headers) {
+  if (const size_t scheme = url.find("://"); scheme != std::string_view::npos)
+    url.remove_prefix(scheme + 3);
+  const size_t path = url.find('/');
+  const size_t query = std::min(url.find('?', path), url.size());
+  const std::string now = fmt::format("{:%Y%m%dT%H%M%SZ}", fmt::gmtime(std::time(nullptr)));
+  headers["host"] = url.substr(0, path);
+  headers["x-amz-date"] = now;
+
+  std::string lines;
+  std::string names;
+  for (const auto& [name, value] : headers) {
+    lines += fmt::format("{}:{}\n", name, value);
+    names += (names.empty() ? "" : ";") + name;
+  }
+  const std::string canonical = fmt::format(
+      "{}\n{}\n{}\n{}\n{}\n{}", method, url.substr(path, query - path),
+      url.substr(std::min(query + 1, url.size())), lines, names, headers["x-amz-content-sha256"]);
+
+  const std::vector<std::string> parts = {now.substr(0, 8), settings.region, "s3", "aws4_request"};
+  const std::string scope = fmt::to_string(fmt::join(parts, "/"));
+  const std::string secret = "AWS4" + settings.secret;
+  std::vector<unsigned char> key(secret.begin(), secret.end());
+  for (const std::string& part : parts) key = HmacSha256(key, part);
+  const std::string text =
+      fmt::format("AWS4-HMAC-SHA256\n{}\n{}\n{}", now, scope, Sha256Hex(canonical));
+  headers["authorization"] =
+      fmt::format("AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={}",
+                  settings.key_id, scope, names, Hex(HmacSha256(key, text)));
+}
+
 using HeaderList = std::unique_ptr<curl_slist, decltype(&curl_slist_free_all)>;
 
-HeaderList HeadersOf(const Request& request, const Settings& settings) {
+HeaderList HeadersOf(const Request& request, std::string_view url, const Settings& settings) {
   TextMap headers = request.headers;
   headers["x-amz-content-sha256"] = Sha256Hex(request.body);
   headers["x-amz-security-token"] = settings.session_token;
   if (request.method == "PUT") headers["content-md5"] = Md5Base64(request.body);
   if (request.method.starts_with('P')) headers["content-type"] = "application/octet-stream";
+  std::erase_if(headers, [](const auto& header) { return header.second.empty(); });
+  Sign(request.method, url, settings, headers);
   curl_slist* list = nullptr;
-  for (const auto& [name, value] : headers) {
-    if (!value.empty()) list = curl_slist_append(list, (name + ": " + value).c_str());
-  }
+  for (const auto& [name, value] : headers)
+    list = curl_slist_append(list, (name + ": " + value).c_str());
   return {list, curl_slist_free_all};
 }
 
@@ -283,9 +330,6 @@ size_t OnHeader(char* bytes, size_t /*unit*/, size_t size, void* response) {
 }
 
 void SetConnectionOptions(CURL* curl, const Settings& settings) {
-  curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, ("aws:amz:" + settings.region + ":s3").c_str());
-  curl_easy_setopt(curl, CURLOPT_USERNAME, settings.key_id.c_str());
-  curl_easy_setopt(curl, CURLOPT_PASSWORD, settings.secret.c_str());
   if (!settings.ca_bundle.empty()) {
     curl_easy_setopt(curl, CURLOPT_CAINFO, settings.ca_bundle.c_str());
     curl_easy_setopt(curl, CURLOPT_CAPATH, static_cast<const char*>(nullptr));
@@ -333,9 +377,10 @@ Result<Response> SendOnce(const Request& request) {
   if (curl == nullptr) return Status(StatusCode::kNetwork, "cannot initialise libcurl");
   Response response;
   std::array<char, CURL_ERROR_SIZE> error{};
-  const HeaderList headers = HeadersOf(request, settings);
+  const std::string url = HttpUrl(settings, name, request.query);
+  const HeaderList headers = HeadersOf(request, url, settings);
   SetConnectionOptions(curl, settings);
-  curl_easy_setopt(curl, CURLOPT_URL, HttpUrl(settings, name, request.query).c_str());
+  curl_easy_setopt(curl, CURLOPT_URL, url.c_str());
   curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers.get());
   curl_easy_setopt(curl, CURLOPT_NOBODY, request.method == "HEAD" ? 1L : 0L);
   if (request.method.starts_with('P')) {
