@@ -231,11 +231,14 @@ struct Response {
   std::string code;     // S3's name for the error, such as NoSuchKey.
   std::string failure;  // Empty after a success.
 
+  // The second code means that the system has no CA certificates.
+  bool Untrusted() const {
+    return transfer == CURLE_PEER_FAILED_VERIFICATION || transfer == CURLE_SSL_CACERT_BADFILE;
+  }
   bool Transient() const {
-    if (transfer != CURLE_OK) {
-      return transfer != CURLE_PEER_FAILED_VERIFICATION && transfer != CURLE_SSL_CACERT_BADFILE &&
-             transfer != CURLE_URL_MALFORMAT && transfer != CURLE_UNSUPPORTED_PROTOCOL;
-    }
+    if (transfer != CURLE_OK)
+      return !Untrusted() && transfer != CURLE_URL_MALFORMAT &&
+             transfer != CURLE_UNSUPPORTED_PROTOCOL;
     constexpr std::array<std::string_view, 6> kCodes = {
         "BadDigest",      "ConditionalRequestConflict", "InternalError", "SlowDown",
         "RequestTimeout", "XAmzContentSHA256Mismatch"};
@@ -403,10 +406,10 @@ Result<Response> SendOnce(const Request& request) {
     ReadFailure(request, &response);
     return response;
   }
-  response.failure = fmt::format(
-      "cannot reach the object store: {}{}",
-      error[0] != '\0' ? error.data() : curl_easy_strerror(response.transfer),
-      response.transfer == CURLE_PEER_FAILED_VERIFICATION ? " (AWS_CA_BUNDLE names the CA)" : "");
+  response.failure =
+      fmt::format("cannot reach the object store: {}{}",
+                  error[0] != '\0' ? error.data() : curl_easy_strerror(response.transfer),
+                  response.Untrusted() ? " (AWS_CA_BUNDLE names the CA)" : "");
   return response;
 }
 
