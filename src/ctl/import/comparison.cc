@@ -132,7 +132,7 @@ Result<std::string> Comparison::Judge(const DbKey& key, const KeyState& theirs, 
     KIWI_RETURN_IF_ERROR(kiwi_->Send(RequestOf(
         key.first, key.second, {"PEXPIREAT", key.second, std::to_string(theirs.expires_at_ms)})));
   }
-  return Difference(theirs, ours, clock_->WallMs(), old_source);
+  return Difference(theirs, ours, clock_->WallMs(), {.old_source = old_source});
 }
 
 Status Comparison::CompareLibraries() {

@@ -79,6 +79,7 @@ std::string EncodeHash(const rdb::DecodedValue& hash) {
 struct Omissions {
   int64_t expiring_by_ms = 0;    // Keys and fields that expire by this Unix time.
   bool deleted_pending = false;  // Pending stream entries whose message is deleted.
+  bool hll_encoding = false;     // All of a HyperLogLog but its registers.
 };
 
 // A value in a canonical form that is equal on all servers. A missing key has no parts.
@@ -155,7 +156,8 @@ std::optional<Contents> ContentsOf(const KeyState& key, const Omissions& omit) {
   if (!DecodePayload(key.payload, &value)) return std::nullopt;
   contents.type = value.type;
   contents.parts = std::move(value.elements);
-  if (value.type == keyspace::Type::kString) NormalizeHll(&contents.parts.front());
+  if (value.type == keyspace::Type::kString && omit.hll_encoding)
+    NormalizeHll(&contents.parts.front());
   if (value.type == keyspace::Type::kSet) std::ranges::sort(contents.parts);
   if (value.type == keyspace::Type::kZset) AddScores(&value, &contents.parts);
   if (value.type == keyspace::Type::kHash) AddHash(&value, soon_ms, &contents);
@@ -510,10 +512,12 @@ Result<KeyState> ReadOutline(Queryable* server, uint64_t db, const std::string& 
 }
 
 std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
-                       bool old_source) {
+                       DifferenceOptions options) {
   if (!source.unreadable.empty()) return source.unreadable;
   if (source.payload == kiwi.payload && source.expires_at_ms == kiwi.expires_at_ms) return {};
-  Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs, .deleted_pending = old_source};
+  Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs,
+                 .deleted_pending = options.old_source,
+                 .hll_encoding = !options.exact_strings};
   std::string difference = DifferenceWithout(source, kiwi, omit);
   // Two expiry times within the tolerance may fall on opposite sides of expiring_by_ms, so that the
   // key or field is ignored on one server only. Compare again with a later cutoff before reporting

@@ -70,14 +70,19 @@ bool IsKnownType(std::string_view type);
 // Returns true for a stream, whose consumer groups change without an invalidation message.
 bool ChangesSilently(std::string_view payload);
 
+struct DifferenceOptions {
+  // Ignores pending stream entries whose message is deleted. XCLAIM keeps these before Redis 7.0,
+  // and drops them in later versions and in Kiwi.
+  bool old_source = false;
+  // Compares a HyperLogLog like any string, which suits a key that was copied and not replayed.
+  bool exact_strings = false;
+};
+
 // Describes how the key in Kiwi differs from the one in the source, or returns an empty string.
 // Ignores keys and fields that expire within a few seconds, and state that replicas do not get
 // either: a stream's counters, idle times and idle consumers, and the cached size of a HyperLogLog.
-//
-// `old_source` also ignores pending stream entries whose message is deleted. XCLAIM keeps these
-// before Redis 7.0, and drops them in later versions and in Kiwi.
 std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
-                       bool old_source = false);
+                       DifferenceOptions options = {});
 
 // Splits an encoded value as a slot migration does. Returns a DUMP payload for RESTORE, followed by
 // those for IMPORT APPEND, or nothing if the value is malformed. Needs about three times the

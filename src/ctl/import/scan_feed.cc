@@ -444,7 +444,7 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys, bool announced) {
       ++changes_;
     } else {
       const KeyState& ours = *next_in_kiwi++;
-      const bool same = Difference(theirs[i], ours, /*now_ms=*/0).empty();
+      const bool same = Difference(theirs[i], ours, /*now_ms=*/0, {.exact_strings = true}).empty();
       // Difference ignores small changes of expiry times, and a stream's counters and idle times.
       if (same && (reads_.durations || theirs[i].expires_at_ms == ours.expires_at_ms) &&
           !ChangesSilently(ours.payload)) {

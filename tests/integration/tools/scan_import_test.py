@@ -57,6 +57,15 @@ def test_changes_arrive_with_and_without_tracking(forbidden, node, source, tmp_p
     assert 0 < node.command("TTL", "new") <= 600
 
 
+def test_a_string_that_looks_like_a_hyperloglog_is_copied_byte_for_byte(node, source, tmp_path):
+    ok(source.command("PFADD", "h", 1))
+    with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
+        running.await_line("stop the writers")
+        ok(source.command("SETRANGE", "h", 5, "x"))
+        assert running.finish() == 0
+    assert node.command("GET", "h") == source.command("GET", "h")
+
+
 def test_lost_messages_cause_a_rescan(node, source, tmp_path):
     with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
         running.await_line("stop the writers")
