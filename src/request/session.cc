@@ -610,9 +610,10 @@ void Session::EndUnread(int64_t now_ns) {
 // requests may read as slowly as it likes.
 bool Session::IsStuck(int64_t now_ms) {
   const size_t unsent = connection_->unsent_bytes();
+  // Nothing is read ahead while a batch is in flight, when InputLimit must not be called.
   const bool fills_memory =
-      read_ahead_ >= InputLimit() ||
-      (read_ahead_ > 0 &&
+      read_ahead_ > 0 &&
+      (read_ahead_ >= InputLimit() ||
        path_.backpressure.read_ahead.load(std::memory_order_relaxed) > kReadAheadOfOthers);
   if (!fills_memory || state_.input_ended() || state_.closing() || unsent != stuck_unsent_) {
     stuck_unsent_ = unsent;
