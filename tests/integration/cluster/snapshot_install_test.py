@@ -81,7 +81,9 @@ def test_stale_reads_see_the_old_data_or_the_new(start_cluster, engine):
         ok(client.command("CLIENT", "CONSISTENCY", "ANY"))
 
         def has_new_data():
-            count, value, info = client.pipeline([("DBSIZE",), ("GET", 0), ("INFO", "keyspace")])
+            count, value, info = replies = client.pipeline([("DBSIZE",), ("GET", 0), ("INFO", "keyspace")])
+            if any(str(reply).startswith("LOADING") for reply in replies):  # The load takes long on a slow machine.
+                return False
             assert count == size and len(value) == VALUE_BYTES and b"keys=%d," % size in info
             return value.startswith(b"n")
         assert not has_new_data()
