@@ -601,8 +601,13 @@ Result<CheckpointMeta> Checkpointer::Load(int threads) {
 }
 
 Status Checkpointer::Reload(int threads) {
-  Result<std::unique_ptr<CheckpointFile>> file = [&] {
+  const auto changed = [] {
+    return Status(StatusCode::kBusy, "the data have changed since the checkpoint");
+  };
+  const auto file = [&]() -> Result<std::unique_ptr<CheckpointFile>> {
     MutexLock lock(impl_->mu);
+    // Writes wait for the load, so do not begin one that is sure to be discarded.
+    if (impl_->saved_changes != impl_->keyspace->changes()) return changed();
     return CheckpointFile::Open(*impl_->files);
   }();
   KIWI_RETURN_IF_ERROR(file.status());
@@ -613,7 +618,7 @@ Status Checkpointer::Reload(int threads) {
   const auto records = [](const Keyspace& of) { return Records::Encode(of.records().Freeze()); };
   if (impl_->phase != Impl::Phase::kIdle || loaded.Digest(0) != impl_->keyspace->Digest(0) ||
       records(loaded) != records(*impl_->keyspace)) {
-    return {StatusCode::kBusy, "the data have changed since the checkpoint"};
+    return changed();
   }
   impl_->keyspace->TakeContents(loaded);
   impl_->saved_changes = impl_->keyspace->changes();

@@ -58,7 +58,7 @@ class Checkpointer {
 
   // For tests: replaces the data in memory with the last complete checkpoint, as a restart would.
   // Returns kBusy and does nothing if the data has changed since that checkpoint, or if another
-  // checkpoint has begun.
+  // checkpoint has begun. Call this between two entries, in place of the applier.
   Status Reload(int threads);
 
   // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.

@@ -1,7 +1,5 @@
 #include "keyspace/records.h"
 
-#include <algorithm>
-
 #include "base/coding.h"
 
 namespace kiwi::keyspace {
@@ -63,15 +61,8 @@ Status Records::Load(std::string_view encoded) {
 }
 
 void Records::TakeFrom(Records& loaded) {
-  // The applier reads records without a stripe. Only DEBUG RELOAD comes here while entries are
-  // applied, and its records are equal.
-  const auto same = [](const auto& a, const auto& b) {
-    return a.first == b.first && *a.second == *b.second;
-  };
-  if (!std::ranges::equal(records_, loaded.records_, same)) {
-    records_.swap(loaded.records_);
-    ++version_;
-  }
+  records_.swap(loaded.records_);
+  ++version_;
   for (RecordListener* listener : listeners_) listener->OnRecordsReplaced();
 }
 

@@ -3,8 +3,8 @@
 // only through the log and are saved in checkpoints, so all nodes have the same records at each log
 // index.
 //
-// To change records, hold all stripes exclusively (a command asks for that with kAllStripes). To
-// read them, hold any one stripe.
+// Only the applier changes records, and it holds all stripes exclusively meanwhile (a command asks
+// for that with kAllStripes). So it may read them without a stripe; other threads hold any one.
 #pragma once
 
 #include <cstdint>

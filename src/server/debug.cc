@@ -346,10 +346,11 @@ Status ReloadCheckpoint(server::Components& parts) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
   constexpr int kTries = 100;  // Retry, because any concurrent write makes an attempt fail.
-  Status status;
+  raft::ApplyScheduler& applier = parts.engine->node().applier();
+  Status status(StatusCode::kBusy, "the node is applying writes or shutting down");
   for (int i = 0; i < kTries && !parts.dispatcher.draining(); ++i) {
-    KIWI_RETURN_IF_ERROR(parts.engine->node().applier().WaitCheckpoint());
-    status = parts.engine->checkpointer().Reload(/*threads=*/1);
+    KIWI_RETURN_IF_ERROR(applier.WaitCheckpoint());
+    applier.TryBetweenEntries([&] { status = parts.engine->checkpointer().Reload(/*threads=*/1); });
     if (status.code() != StatusCode::kBusy) break;
   }
   return status;

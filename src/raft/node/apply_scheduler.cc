@@ -86,7 +86,7 @@ bool ApplyScheduler::Stopped() const {
 
 void ApplyScheduler::TryBetweenEntries(FunctionRef<void()> run) {
   if (!mu_.TryLock()) return;
-  run();
+  if (!mid_entry_) run();
   mu_.Unlock();
   if (apply_wanted_.load()) ApplyCommitted(MayBlock::kYes);
 }
