@@ -118,27 +118,17 @@ IndexRef FindIndexToDrop(Context& ctx) {
   return index;
 }
 
-// What FT.DROPINDEX DD keeps while it waits for the shards.
-struct Deletion {
-  std::weak_ptr<search::Index> index;  // Another index may take its name meanwhile.
-  std::shared_ptr<void> on_shards = {};
-};
-
 // Returns false, after replying or suspending the call, if not all documents were deleted.
 bool DeleteIndexedKeys(Context& ctx, const IndexRef& index) {
   const auto fail = [&ctx](std::string_view error) {
     ctx.reply.Error(error);
     return false;
   };
-  std::shared_ptr<void>& state = ctx.detached->state;
-  if (state == nullptr) state = std::make_shared<Deletion>(Deletion{.index = index});
-  Deletion& deletion = *static_cast<Deletion*>(state.get());
   for (uint64_t cursor = 0;;) {
-    if (deletion.index.lock() != index || index->state().dropped) return fail(kUnknownIndex);
+    if (index->state().dropped) return fail(kUnknownIndex);
     // The user may lose its rights between two steps.
     if (!RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyDelete)) return false;
-    if (auto* const shards = ShardsOf(ctx))
-      return shards->DeleteDocuments(ctx, *index, &deletion.on_shards);
+    if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, index);
     if (const Status admitted = search::AdmitDeletion(*ctx.server->path, *index); !admitted.ok())
       return fail(admitted.message());
     const request::WriteResult step = request::ExecuteInternalWrite(
@@ -171,7 +161,9 @@ void FtDropIndex(Context& ctx) {
   const std::string_view error = dropped.status().message();
   if (error == kUnknownIndex) return ctx.reply.Error(error);
   ctx.reply.Error(std::string(resp::ErrorCode(error)) +
-                  " the documents are deleted, but the index may still exist; repeat the command");
+                  " the documents are deleted, but the index may still exist; repeat the command. "
+                  "Dropping the definition failed with: " +
+                  std::string(error));
 }
 
 void FtList(Context& ctx) {
@@ -226,7 +218,7 @@ void FtSearch(Context& ctx) {
   const Result<search::Request> request =
       search::ParseRequest(index->schema(), ctx.args.subspan(2));
   if (!request.ok()) return ctx.reply.Error(request.status().message());
-  if (auto* const shards = ShardsOf(ctx)) return shards->Search(ctx, *index, *request);
+  if (auto* const shards = ShardsOf(ctx)) return shards->Search(ctx, index, *request);
   RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) {
     const Result<search::Answer> answer = service.Search(*index, *request, options);
     // The cluster may have become a shard, and given slots away, while the query ran.
@@ -242,7 +234,7 @@ void FtInfo(Context& ctx) {
   const IndexRef index = service.Find(ctx.args[1]);
   if (index == nullptr) return ctx.reply.Error(kUnknownIndex);
   if (!RequireKeys(ctx, "ft.info", *index->schema(), kKeyAccess)) return;
-  if (auto* const shards = ShardsOf(ctx)) return shards->Describe(ctx, *index);
+  if (auto* const shards = ShardsOf(ctx)) return shards->Describe(ctx, index);
   RunQuery(ctx, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
     const Result<search::IndexInfo> info = service.Describe(*index, options);
     if (info.ok()) search::ReplyInfo(index->name(), *index->schema(), *info, ctx.reply);

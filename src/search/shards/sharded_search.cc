@@ -19,10 +19,6 @@ namespace {
 constexpr std::chrono::milliseconds kGatherTimerPeriod(10);
 constexpr std::chrono::seconds kGatherTimerIdleTime(10);  // The idle thread then ends.
 
-std::shared_ptr<void>* StateOfCall(const commands::Context& ctx) {
-  return ctx.detached == nullptr ? nullptr : &ctx.detached->state;
-}
-
 }  // namespace
 
 struct ShardedSearch::Call {
@@ -30,6 +26,7 @@ struct ShardedSearch::Call {
       : gather(std::move(request), begin_ms, std::move(held_bytes)) {}
 
   Gather gather;
+  std::weak_ptr<const Index> index;
   std::function<bool()> abandoned;        // Valid only while the call is suspended.
   commands::DetachedCall::Resume resume;  // Set while the call is suspended.
 };
@@ -52,8 +49,8 @@ void ShardedSearch::Stop() {
   AdvanceAll();
 }
 
-void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Request& request) {
-  const auto replies = Collect(ctx, index, StateOfCall(ctx),
+void ShardedSearch::Search(commands::Context& ctx, const IndexRef& index, const Request& request) {
+  const auto replies = Collect(ctx, index,
                                {.timeout_ms = request.timeout_ms,
                                 .args = {ctx.args.begin() + 2, ctx.args.end()},
                                 .notes_access = ctx.db.access().notes_access});
@@ -62,42 +59,43 @@ void ShardedSearch::Search(commands::Context& ctx, const Index& index, const Req
   page.ok() ? ReplyAnswer(request, *page, ctx.reply) : ctx.reply.Error(page.status().message());
 }
 
-void ShardedSearch::Describe(commands::Context& ctx, const Index& index) {
+void ShardedSearch::Describe(commands::Context& ctx, const IndexRef& index) {
   const auto replies =
-      Collect(ctx, index, StateOfCall(ctx),
-              {.kind = ShardRequest::Kind::kInfo, .timeout_ms = kDefaultTimeoutMs});
+      Collect(ctx, index, {.kind = ShardRequest::Kind::kInfo, .timeout_ms = kDefaultTimeoutMs});
   if (!replies) return;
   const Result<IndexInfo> info = MergeInfos(*replies);
-  info.ok() ? ReplyInfo(index.name(), *index.schema(), *info, ctx.reply)
+  info.ok() ? ReplyInfo(index->name(), *index->schema(), *info, ctx.reply)
             : ctx.reply.Error(info.status().message());
 }
 
-bool ShardedSearch::DeleteDocuments(commands::Context& ctx, const Index& index,
-                                    std::shared_ptr<void>* state) {
-  return Collect(ctx, index, state,
-                 {.kind = ShardRequest::Kind::kDelete, .timeout_ms = kDefaultTimeoutMs})
+bool ShardedSearch::DeleteDocuments(commands::Context& ctx, const IndexRef& index) {
+  return Collect(ctx, index, {.kind = ShardRequest::Kind::kDelete, .timeout_ms = kDefaultTimeoutMs})
       .has_value();
 }
 
 std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context& ctx,
-                                                              const Index& index,
-                                                              std::shared_ptr<void>* state,
+                                                              const IndexRef& index,
                                                               ShardRequest request) {
-  if (state == nullptr) {
+  if (ctx.detached == nullptr) {
     ctx.reply.Error("ERR with shards, a transaction or script cannot query an index");
     return std::nullopt;
   }
-  auto call = std::static_pointer_cast<Call>(*state);
+  auto call = std::static_pointer_cast<Call>(ctx.detached->state);
   MutexLock lock(mu_);
-  // The index may have been replaced while the call was suspended.
-  if (call == nullptr || call->gather.request().definition != index.checksum()) {
-    request.index = index.name();
-    request.definition = index.checksum();
+  const bool replaced = call != nullptr && call->index.lock() != index;
+  if (replaced && request.kind == ShardRequest::Kind::kDelete) {
+    ctx.reply.Error("ERR another index has replaced this one during the deletion");
+    return std::nullopt;
+  }
+  if (call == nullptr || replaced) {
+    request.index = index->name();
+    request.definition = index->checksum();
     request.priority = ctx.detached->priority;
     call =
         std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
+    call->index = index;
     call->abandoned = ctx.detached->abandoned;
-    *state = call;
+    ctx.detached->state = call;
   }
   if (const std::optional<Status>& outcome = call->gather.outcome()) {
     if (outcome->ok()) return call->gather.replies();

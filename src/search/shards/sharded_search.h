@@ -24,6 +24,8 @@ namespace kiwi::search {
 // The class is thread-safe.
 class ShardedSearch {
  public:
+  using IndexRef = std::shared_ptr<const Index>;
+
   // Registers this object in `server`. See ShardResponder for its lifetime.
   ShardedSearch(const shards::LocalShard& local, shards::ChangeForwarder* forwarder,
                 commands::ServerView* server, scheduler::PriorityChannel* channel);
@@ -36,22 +38,20 @@ class ShardedSearch {
 
   // These finish the handler of a command, which must have checked the user's permissions. They
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
-  void Search(commands::Context& ctx, const Index& index, const Request& request);
-  void Describe(commands::Context& ctx, const Index& index);
-  // Works like Search, but returns true without a reply once all documents are deleted. It keeps
-  // its progress in `*state`, which the caller must keep between the runs of its handler.
-  bool DeleteDocuments(commands::Context& ctx, const Index& index, std::shared_ptr<void>* state);
+  void Search(commands::Context& ctx, const IndexRef& index, const Request& request);
+  void Describe(commands::Context& ctx, const IndexRef& index);
+  // Works like Search, but returns true without a reply once all documents are deleted. It fails
+  // if another index has taken the name while the call was suspended.
+  bool DeleteDocuments(commands::Context& ctx, const IndexRef& index);
 
  private:
   struct Call;
   using CallRef = std::shared_ptr<Call>;
 
-  // Returns the replies that cover all slots. They point into `*state`, which is null unless the
-  // call is detached. Returns nullopt after it has suspended the call, or has replied with an
-  // error.
-  std::optional<std::vector<ShardReply>> Collect(commands::Context& ctx, const Index& index,
-                                                 std::shared_ptr<void>* state, ShardRequest request)
-      KIWI_EXCLUDES(mu_);
+  // Returns the replies that cover all slots. They point into the state of the detached call.
+  // Returns nullopt after it has suspended the call, or has replied with an error.
+  std::optional<std::vector<ShardReply>> Collect(commands::Context& ctx, const IndexRef& index,
+                                                 ShardRequest request) KIWI_EXCLUDES(mu_);
   // Sends the requests that are due, and resumes the call if its handler has something to do.
   void Advance(const CallRef& call) KIWI_EXCLUDES(mu_);
   OnDemandThread::Pause AdvanceAll() KIWI_EXCLUDES(mu_);

@@ -1,4 +1,5 @@
 """Search on three nodes: followers, snapshots, a change of the leader, and the upgrade from version 0.9."""
+import contextlib
 import signal
 
 from testing import paths
@@ -51,17 +52,25 @@ def test_dd_stops_between_two_steps(start_cluster):
     ok(leader.command(*CREATE))
     wait_equal(cluster.servers)
     ok(follower.command("FAULT.INJECT", "delay", 100))
-    for stop, resume, code in (("CONFIG SET read-only yes", "CONFIG SET read-only no", "READONLY"),
-                               ("CLIENT PAUSE 600000 WRITE", "CLIENT UNPAUSE", "TRYAGAIN")):
+
+    @contextlib.contextmanager
+    def deletion_that_ends_with(error):
         keys = leader.command("DBSIZE")
         with follower.client() as client:
             client.send(b"FT.DROPINDEX i DD\r\n")
             wait_until("the deletion runs", lambda: leader.command("DBSIZE") < keys)
-            ok(follower.command(*stop.split()))
-            assert error_of(client.read()).startswith(code) and leader.command("DBSIZE") > 0
-        ok(follower.command(*resume.split()))
-    ok(follower.command("FAULT.CLEAR"))
-    assert follower.command("FT.DROPINDEX", "i", "DD") == "OK" and leader.command("DBSIZE") == 0
+            yield
+            assert error_of(client.read()).startswith(error) and leader.command("DBSIZE") > 0
+
+    with deletion_that_ends_with("READONLY"):
+        ok(follower.command("CONFIG", "SET", "read-only", "yes"))
+    ok(follower.command("CONFIG", "SET", "read-only", "no"))
+    with deletion_that_ends_with("TRYAGAIN a pause"):
+        ok(follower.command("CLIENT", "PAUSE", 600_000, "WRITE"))
+    ok(follower.command("CLIENT", "UNPAUSE"))
+    with deletion_that_ends_with("TRYAGAIN a pause or a shutdown"):
+        follower.stop()
+    assert leader.command("FT.DROPINDEX", "i", "DD") == "OK" and leader.command("DBSIZE") == 0
 
 
 def test_a_node_is_not_ready_without_the_indexes_that_it_has_caught_up_on(start_cluster):

@@ -86,3 +86,5 @@ def test_an_answer_obeys_the_limits_of_its_client(client, limit):
     assert error_of(client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 50)).startswith("ERR the documents exceed")
     assert error_of(client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 1, "RETURN", len(aliases), *aliases))
     assert len(client.command("FT.SEARCH", "i", "*")) == 21
+    with pytest.raises(ConnectionError):
+        client.pipeline([("MULTI",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 50), ("EXEC",)])

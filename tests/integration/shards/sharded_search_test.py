@@ -290,6 +290,16 @@ def test_dd_respects_a_shard_that_takes_no_writes(start_shards):
     assert first.command("FT.DROPINDEX", "docs", "DD") == "OK" and shards.count_keys() == 0
 
 
+def test_an_answer_above_the_output_limit_closes_the_connection(start_shards):
+    shards = start_filled(start_shards, 50)
+    fill(shards, [("HSET", f"doc:{n}", "padding", "x" * 100_000) for n in range(50)])
+    with shards.leader(0).client() as client:
+        ok(client.command("CONFIG", "SET", "client-output-buffer-limit", "normal 4mb 0 0"))
+        assert client.command("FT.SEARCH", "docs", "*")[0] == 50
+        with pytest.raises(ConnectionError):
+            client.command("FT.SEARCH", "docs", "*", "LIMIT", 0, 50)
+
+
 def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
     shards = start_filled(start_shards, 20)
     first, second = shards.servers
@@ -313,7 +323,8 @@ def test_dd_says_that_the_documents_are_gone_if_the_index_stays(start_shards):
     ok(first.command(*CREATE))
     fill(shards, [document(n) for n in range(20)])
     first.kill()
-    assert "the documents are deleted" in error_of(second.command("FT.DROPINDEX", "docs", "DD"))
+    outcome, _, cause = error_of(second.command("FT.DROPINDEX", "docs", "DD")).partition("failed with: ")
+    assert "the documents are deleted" in outcome and "shard" in cause
     assert second.command("DBSIZE") == 0
 
 
