@@ -1,6 +1,7 @@
 """Migrates keys that are large, or written or expiring meanwhile."""
 import itertools
 import json
+import re
 import threading
 import time
 
@@ -90,7 +91,10 @@ def write(kind, key, number, count):
             "hash": [("HINCRBY", key, text, 1), ("HSET", key, old, text)],
             "stream": [("XADD", key, f"2-{number}", "f", text), ("XDEL", key, f"1-{old}")],
             "set": [("SADD", key, text), ("SREM", key, member)],
-            "json": [("JSON.STRAPPEND", key, "$.log", f'"{number % 10}"'), ("JSON.NUMINCRBY", key, "$.count", 1)],
+            # Few writes grow the document, because a sanitizer's realloc copies all of it each time.
+            "json": [("JSON.NUMINCRBY", key, "$.count", 2) if number % 500
+                     else ("JSON.STRAPPEND", key, "$.log", f'"{number}"'),
+                     ("JSON.NUMINCRBY", key, "$.count", 1)],
             "string": [("APPEND", key, text), ("SETRANGE", key, old * 100, text)]}[kind][number % 2]
 
 
@@ -189,6 +193,21 @@ def test_the_backlog_of_writes_is_bounded(start_shards):
     begin_paused(source, target)
     for _ in range(300):
         assert source.command("SETRANGE", "{t}key", 0, "y" * (1 << 20)) == 2 << 20
+    assert "faster than the target can follow" in resume(source, "failed")
+
+
+@pytest.mark.slow
+def test_the_backlog_of_small_but_costly_writes_is_bounded(start_shards):
+    shards = start_shards(balanced=False)
+    source, target = shards.leader(0), shards.leader(1)
+    fill(source, "list", "{t}key", 20 << 20)
+    source.command("RPUSH", "{t}key", "last")
+    begin_paused(source, target)
+    with source.client() as client:
+        def work_seconds():
+            client.pipeline([("LINSERT", "{t}key", "AFTER", "last", "x")] * 100)
+            return int(re.search(r"usec=(\d+)", info(client, "commandstats")["cmdstat_linsert"])[1]) / 1e6
+        wait_until("the work exceeds the backlog's 30 s", lambda: work_seconds() > 40, 120, 0)
     assert "faster than the target can follow" in resume(source, "failed")
 
 

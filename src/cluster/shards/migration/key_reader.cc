@@ -5,6 +5,7 @@
 #include <variant>
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/fields.h"
 #include "commands/types/effects.h"
 #include "keyspace/rdb/values/encoder.h"
@@ -24,6 +25,9 @@ constexpr int64_t kKeyWorkNs = kChunkWorkNs / 2048;
 // The memory limit for the backlog of unsent changes is this value or half the size of the
 // migrating slots, whichever is larger.
 constexpr uint64_t kBacklogBytes = uint64_t{256} << 20;
+// The limit for the work of unsent writes, of which small but costly ones could otherwise queue
+// hours. Writes cannot be sent while a large value is, so that time is added to the limit.
+constexpr int64_t kBacklogWorkNs = 30'000 * kNsPerMs;
 // A write is sent as a command only if the key's value is larger than the command by more than this
 // many bytes. Otherwise the value is resent.
 constexpr size_t kResentBytesMax = 1024;
@@ -209,6 +213,7 @@ void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes,
 void KeyReader::Queue(Item item, uint64_t bytes) {
   item.charged_bytes = std::min(sizeof(Item) + bytes, backlog_bytes_max_ / 4);
   Charge(item.charged_bytes);
+  backlog_work_ns_ += item.WorkOfWriteNs();
   queue_.push_back(std::move(item));
 }
 
@@ -311,12 +316,14 @@ Status KeyReader::SendQueued(Send send) {
     Item item;
     {
       MutexLock lock(mu_);
+      if (backlog_work_ns_ > kBacklogWorkNs + large_values_ns_) return KeysChangeTooFast();
       left = std::min(left, queue_.size());
       if (left == 0 || !error_.ok()) return error_;
       item = std::move(queue_.front());
       queue_.pop_front();
       KIWI_DCHECK(backlog_bytes_ >= item.charged_bytes, "the backlog is miscounted");
       backlog_bytes_ -= item.charged_bytes;
+      backlog_work_ns_ -= item.WorkOfWriteNs();
     }
     KIWI_RETURN_IF_ERROR(SendItem(std::move(item), send));
   }
@@ -326,6 +333,7 @@ Status KeyReader::SendItem(Item item, Send send) {
   auto* const piece = std::get_if<commands::KeyPiece>(&item.entry);
   if (piece != nullptr) ++chunk_.count;
   if (!item.pieces) return SendEntry(item.entry, item.growth_bytes, item.work_ns, send);
+  const int64_t begin_ns = local_.clock->MonotonicNs();
   Status status;
   item.pieces([&](std::string value, size_t memory_bytes) {
     piece->value = std::move(value);
@@ -337,6 +345,7 @@ Status KeyReader::SendItem(Item item, Send send) {
     if (status.ok()) status = error_;
     return status.ok();
   });
+  large_values_ns_ += local_.clock->MonotonicNs() - begin_ns;
   return status;
 }
 

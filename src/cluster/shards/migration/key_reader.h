@@ -16,6 +16,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_set>
+#include <variant>
 #include <vector>
 
 #include "base/function_ref.h"
@@ -68,6 +69,10 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
     uint64_t growth_bytes = 0;
     int64_t work_ns = 0;
     uint64_t charged_bytes = 0;  // The item's share of backlog_bytes_.
+
+    int64_t WorkOfWriteNs() const {
+      return std::holds_alternative<commands::RepeatedWrite>(entry) ? work_ns : 0;
+    }
   };
   // How the write being applied is sent to the target: by resending whole values (kValues), by
   // repeating the command (kCommand), or as an HDEL of expired hash fields (kExpiredFields).
@@ -112,6 +117,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   // Reader's thread only.
   std::deque<uint16_t> unread_;  // Slots that the scan has not finished.
   Chunk chunk_;
+  int64_t large_values_ns_ = 0;  // Time spent on sending values in pieces.
 
   // State of the write that is being applied. Only the applier uses it.
   Route route_ = Route::kValues;
@@ -130,6 +136,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t backlog_work_ns_ KIWI_GUARDED_BY(mu_) = 0;  // work of the queued writes
   // How many more bytes of large values may be queued without counting toward backlog_bytes_. Such
   // values share their memory with the keyspace.
   uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
