@@ -1,4 +1,6 @@
 """A follower frees its old data before it loads a snapshot, and nobody sees the gap."""
+import time
+
 import pytest
 
 from testing.cluster import wait_equal
@@ -82,10 +84,13 @@ def test_stale_reads_see_the_old_data_or_the_new(start_cluster, engine):
 
         def has_new_data():
             count, value, info = replies = client.pipeline([("DBSIZE",), ("GET", 0), ("INFO", "keyspace")])
-            if any(str(reply).startswith("LOADING") for reply in replies):  # The load takes long on a slow machine.
+            if any(str(reply).startswith("LOADING") for reply in replies):
+                # A lower bound, so a slow machine cannot fail it.
+                assert time.monotonic() - began >= 1, "reads must wait through the first second of a load"
                 return False
             assert count == size and len(value) == VALUE_BYTES and b"keys=%d," % size in info
             return value.startswith(b"n")
+        began = time.monotonic()
         assert not has_new_data()
         client.command("FAULT.CLEAR")
         wait_until("the follower has the new data", has_new_data, pause=0)
