@@ -1102,22 +1102,27 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
   const std::optional<identity::Job> job = FindJob(nodes, surveyed);
   if (!job) return Resumed();
   PrintLine("found " + job->title + " on the nodes");
+  const bool repeats =
+      job->title == TitleOf(options) && options.password_file.empty() && !options.waive;
+  const bool revives = options.from.empty() && !options.empty && options.from_node == 0;
+  // A silent node may only be loading its data, and a second restore would discard the writes since
+  // the first. Any other command need not wait for that node.
+  const bool awaits_silent = repeats && !revives && options.lost.empty();
   std::string last;
   const auto on_obstacle = [&](const Obstacle& obstacle) {
     last = obstacle.text;
-    const bool stuck = obstacle.blocked || (obstacle.silent && HasBegunEverywhere(nodes, *job));
+    const bool stuck =
+        obstacle.blocked || (obstacle.silent && !awaits_silent && HasBegunEverywhere(nodes, *job));
     return stuck ? Status(StatusCode::kAborted, last) : Status();
   };
   if (WatchJob(nodes, *job, {.timeout_ms = timeout_ms, .on_obstacle = on_obstacle}).ok()) {
     PrintRecovered(*job, job->parts.size() > 1 || (cluster.ok() && cluster->sharded()));
-    return Resumed{.done = job->title == TitleOf(options) && options.password_file.empty() &&
-                           !options.waive};
+    return Resumed{.done = repeats};
   }
   if (HasBegunEverywhere(nodes, *job)) return Resumed();
   const auto keeps_keys = [](const identity::JobPart& part) {
     return part.request.source == Source::kSurvivors;
   };
-  const bool revives = options.from.empty() && !options.empty && options.from_node == 0;
   if (!revives || options.waive || std::ranges::all_of(job->parts, keeps_keys))
     return Resumed{.unfinished = job->title};
   return RefuseRecovery(fmt::format(

@@ -52,14 +52,14 @@ def holds_job(node):
 
 
 @contextlib.contextmanager
-def restoring(shards, folder):
-    """Runs a restore of all shards. The block begins once the plan is made, and its end kills kiwi-ctl."""
+def restoring(shards, folder, until=r"plan \w+\n"):
+    """Runs a restore of all shards. The block begins at the output line `until`, and its end kills kiwi-ctl."""
     words, env = on_raft_ports(shards.servers, "recover", "--yes", "--from", folder)
     with subprocess.Popen(ctl_command(*words), env=os.environ | env, stdin=subprocess.DEVNULL,
                           stdout=subprocess.PIPE, text=True) as process:
         try:
             # A plan leaves out a node that is already down, and that node then needs an operator.
-            assert any(re.fullmatch(r"plan \w+\n", line) for line in process.stdout)
+            assert any(re.fullmatch(until, line) for line in process.stdout)
             yield process
         finally:
             process.kill()
@@ -121,6 +121,23 @@ def test_an_unfinished_restore_names_its_obstacle_and_admits_no_plain_recovery(s
     output = recover(shards.servers, "--from", folder)
     assert "found the restore" in output and "plan for" not in output
     assert values(shards, keys) == {b"saved"}
+
+
+@pytest.mark.slow
+def test_a_repeated_restore_waits_for_a_node_that_restarts(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    node = shards.clusters[0].servers[2]
+    with restoring(shards, folder):
+        wait_until("the job is stored", lambda: all(map(holds_job, shards.servers)), pause=0.005)
+    with restoring(shards, folder, until="found the restore.*\n") as repeated:
+        wait_until("the node has joined", lambda: node.status().get("generation") == 2)
+        node.kill()
+        wait_until("both shards are restored", lambda: values(shards, keys) == {b"saved"})
+        spoil(shards, keys)
+        node.start()
+        assert "plan for" not in repeated.communicate(timeout=PROCESS_SECONDS)[0] and repeated.returncode == 0
+    assert values(shards, keys) == {b"spoiled"}
 
 
 @pytest.mark.slow
