@@ -96,6 +96,9 @@ void Findings::AddGroup(const std::string& shard, const Value& status,
     for (Finding& finding : ConditionsOf(*own)) {
       if (own == &status && finding.severity == Severity::kUnavailable && outage_.empty())
         outage_ = PlaceOf(shard, {id}) + ": " + finding.message;
+      // These last until the node's next health check, even if it lists the member as ready.
+      if (unseen_.empty() && (finding.name == "member-down" || finding.name == "member-behind"))
+        unseen_ = PlaceOf(shard, {id}) + ": " + finding.message;
       finding.shard = shard;
       finding.nodes = {id};
       Merge(std::move(finding));

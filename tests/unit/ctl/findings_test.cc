@@ -75,6 +75,13 @@ TEST(Findings, WaitsOnlyForMembersThatDoNotServe) {
   EXPECT_THAT(UnsettledOf(unanswered), HasSubstr("node 2: it does not answer"));
 }
 
+TEST(Findings, WaitsUntilNoMemberIsReportedBehind) {
+  const Value leader = With(StatusOf({"node_id", "1"}), "conditions",
+                            {MapOf({"name", "member-behind", "severity", "degraded", "message",
+                                    "node 2 reports loading"})});
+  EXPECT_EQ(UnsettledOf(JudgePair(leader, NodeWith("2", ""))), "node 1: node 2 reports loading");
+}
+
 TEST(Findings, WaitsForOldNodeToApplyWhatWasCommittedAtFirst) {
   const Value leader = StatusOf({"node_id", "1", "commit_index", "20", "applied_index", "20"});
   std::map<std::string, int64_t> commits;
