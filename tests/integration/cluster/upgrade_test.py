@@ -99,7 +99,7 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
 
 def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
     blue, green = start_cluster(STEADY), start_cluster(STEADY, binary=next_build())
-    ((_, _, command, (shown,)),) = steps_of("Blue-green upgrade")
+    ((_, _, command, shown),) = steps_of("Blue-green upgrade")
     words = command.replace("10.0.0.1:6379", f"127.0.0.1:{blue.followers()[0].port}").split()[1:]
     assert blue.leader().command("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*") == "OK"
     with MixedLoad(blue.servers, seed) as load:
@@ -112,7 +112,8 @@ def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
                 wait_until("green follows", lambda: green.servers[0].command("EXISTS", "later"))
                 load.await_progress()
                 importer.send_signal(signal.SIGUSR1)
-                assert any(re.search(pattern(shown), line) for line in importer.stdout)
+                for expected in shown:
+                    assert any(re.search(pattern(expected), line) for line in importer.stdout)
                 load.await_failures()  # A node of blue that still accepted writes would keep its clients.
                 load.servers = green.servers
                 load.await_progress()
