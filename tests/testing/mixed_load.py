@@ -156,7 +156,7 @@ class MixedLoad:
         self._clients = [_Client(self, number, seed) for number in range(clients)]
 
     def __enter__(self):
-        ok(self.servers[0].command("FUNCTION", "LOAD", LIBRARY))
+        wait_until("the cluster serves", lambda: self.servers[0].ask("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"load")
         for client in self._clients:
             client.start()
         return self

@@ -80,11 +80,15 @@ def test_a_member_that_lags_too_far_gets_a_snapshot(start_cluster):
 
 
 def test_the_log_for_a_slow_member_spills_to_scratch_files(start_cluster):
-    cluster = start_cluster(STEADY | CACHE | FAULTS | {"raft.log-cache-bytes": MB // 2})
+    cluster = start_cluster(STEADY | CACHE | FAULTS | {"raft.log-cache-bytes": MB})
     leader, (member, _) = cluster.leader(), cluster.followers()
-    # The leader sends twice its cache in a round trip. That makes 2 MB/s, which even a sanitizer's build outruns.
-    ok(member.command("FAULT.INJECT", "delay", 500, "from", member.id))
-    wait_until("the member lags", lambda: write(leader, 5 * MB) or leader.status()["log_bytes"] > 10 * MB)
+
+    def lags():
+        """Adds delays until the writes outrun the member. One long delay would make it seem to be down."""
+        ok(member.command("FAULT.INJECT", "delay", 200, "from", member.id))
+        write(leader, 5 * MB)
+        return leader.status()["log_bytes"] > 10 * MB
+    wait_until("the member lags", lags, 180)
     wait_until("the log spills", lambda: write(leader, MB) or scratch_files(leader))
     wait_until("the log has left the memory", lambda: int(info(leader, "memory")["used_memory_raft_log"]) < 3 * MB)
     ok(member.command("FAULT.CLEAR"))

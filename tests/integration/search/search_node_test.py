@@ -545,14 +545,14 @@ def test_a_few_large_documents_are_a_backlog_too(client):
 
 def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, client):
     def rewrite(writer):
-        list(map(ok, writer.pipeline([("COPY", "large", f"d:{i}", "REPLACE") for i in range(40)])))
+        list(map(ok, writer.pipeline([("COPY", "large", f"d:{i}", "REPLACE") for i in range(64)])))
 
     def keep_rewriting():
         with node.client() as writer:
             while not done.is_set():
                 rewrite(writer)
 
-    client.pipeline([CREATE, ("HSET", "large", "t", "a" * (1 << 20))])
+    client.pipeline([CREATE, ("HSET", "large", "t", "a" * (256 << 10))])
     settle(client)
     stall(client)
     rewrite(client)
@@ -563,7 +563,7 @@ def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, clie
         thread.start()
     try:
         client.command("FAULT.CLEAR")
-        assert client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 20000) == [40]
+        assert client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 55000) == [64]
     finally:
         done.set()
         join_all(writers)

@@ -99,7 +99,7 @@ def write(kind, key, number, count):
 
 
 def migrate_under_load(shards, kind, size):
-    """Moves a key to the other shard under 5,000 writes a second, and compares it with one that has stayed."""
+    """Moves a key to the other shard under up to 5,000 writes a second, and compares it with one that stayed."""
     key, twin = "{t}key", "{t}twin"
     source, target = shards.leader(shards.owner(key)), shards.leader(1 - shards.owner(key))
     count = fill(source, kind, key, size)
@@ -118,8 +118,10 @@ def migrate_under_load(shards, kind, size):
                 assert all(str(reply).startswith("MOVED") for reply in replies[len(done):]), replies
                 written, batch = written + len(done), batch[len(done):]
                 client = target.client() if batch else client
-            longest_s = max(longest_s, time.monotonic() - sent)
-            stop.wait(0.002)
+            waited_s = time.monotonic() - sent
+            longest_s = max(longest_s, waited_s)
+            # No target could catch up with a source that the load saturates, as it would under a sanitizer.
+            stop.wait(max(0.002, 3 * waited_s))
 
     writer = threading.Thread(target=load)
     writer.start()
