@@ -4,6 +4,9 @@ add_library(fuzz_replay STATIC replay.cc)
 target_link_libraries(fuzz_replay PRIVATE kiwi_testing)
 target_precompile_headers(fuzz_replay REUSE_FROM kiwi_test_main)
 
+# Each valid input loads the whole table of options a dozen times.
+set(config_fuzz_mutations 3000)
+
 add_custom_target(fuzzers)
 file(GLOB sources CONFIGURE_DEPENDS *_fuzz.cc)
 foreach(source IN LISTS sources)
@@ -17,7 +20,7 @@ foreach(source IN LISTS sources)
   else()
     target_link_libraries(${name} PRIVATE fuzz_replay)
     add_dependencies(unit_tests ${name})
-    add_test(NAME ${name} COMMAND ${name} ${CMAKE_CURRENT_SOURCE_DIR}/corpus/${name})
+    add_test(NAME ${name} COMMAND ${name} ${CMAKE_CURRENT_SOURCE_DIR}/corpus/${name} ${${name}_mutations})
     set_tests_properties(${name} PROPERTIES LABELS unit)
   endif()
 endforeach()

@@ -1,7 +1,7 @@
 // main() for a fuzz target without libFuzzer: replays the corpus folder given, then a bounded
 // number of mutations of it from a fixed seed, so that each run of the tests is the same.
-// With the further arguments SEED and COUNT, it prints so many mutations instead, each followed by
-// a NUL.
+// A further argument replaces that number. With the two further arguments SEED and COUNT, it prints
+// so many mutations instead, each followed by a NUL.
 #include <cstddef>
 #include <cstdint>
 #include <cstdio>
@@ -75,7 +75,8 @@ int main(int argc, char** argv) {
   }
   for (const std::string& input : corpus) Run(input);
   std::mt19937 random(1);  // NOLINT: the same inputs on every run
-  const int mutations = LLVMFuzzerCustomMutator != nullptr ? kCustomMutations : kMutations;
+  const int usual = LLVMFuzzerCustomMutator != nullptr ? kCustomMutations : kMutations;
+  const int mutations = argc == 3 ? std::stoi(argv[2]) : usual;
   for (int i = 0; i < mutations; ++i) Run(Mutate(corpus[random() % corpus.size()], &random));
   std::printf("%zu inputs and %d mutations\n", corpus.size(), mutations);
   return 0;
