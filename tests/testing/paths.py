@@ -1,5 +1,7 @@
 """Locations of the repository and of the programs that tests run."""
+import functools
 import pathlib
+import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / ".cache" / "valkey"  # The source tree of the reference server.
@@ -12,6 +14,12 @@ def kiwi_server():
 
 def kiwi_ctl():
     return build_dir / "src" / "kiwi-ctl"
+
+
+@functools.cache
+def is_sanitized():
+    """Returns true if the server is built with AddressSanitizer or ThreadSanitizer."""
+    return bool(re.search(rb"__[at]san_init", kiwi_server().read_bytes()))
 
 
 def peer(name):

@@ -1,7 +1,6 @@
 """Memory stays bounded when clients of a follower never read, and when a new member gets a very large value."""
 import contextlib
 import random
-import re
 import select
 import socket
 import time
@@ -24,8 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.exclusive]
 
 def room(megabytes):
     """Returns the memory limit in bytes. It is higher with a sanitizer, which retains freed memory."""
-    sanitized = re.search(rb"__[at]san_init", paths.kiwi_server().read_bytes())
-    return (megabytes << 20) * (4 if sanitized else 1)
+    return (megabytes << 20) * (4 if paths.is_sanitized() else 1)
 
 
 class DeafClient:

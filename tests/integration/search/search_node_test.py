@@ -13,6 +13,7 @@ from testing.cluster import wait_condition
 from testing.ctl import ctl, succeeded
 from testing.exposition import probe
 from testing.migration import as_importer
+from testing.paths import is_sanitized
 from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, pairs, unanswered
 from testing.server import NO_DISK, Server, limit_memory, start_after
@@ -552,7 +553,8 @@ def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, clie
             while not done.is_set():
                 rewrite(writer)
 
-    client.pipeline([CREATE, ("HSET", "large", "t", "a" * (256 << 10))])
+    # A document must take less time to index than a write may wait.
+    client.pipeline([CREATE, ("HSET", "large", "t", "a" * (256 << 10 if is_sanitized() else 1 << 20))])
     settle(client)
     stall(client)
     rewrite(client)
@@ -563,7 +565,8 @@ def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, clie
         thread.start()
     try:
         client.command("FAULT.CLEAR")
-        assert client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 55000) == [64]
+        timeout_ms = 55000 if is_sanitized() else 20000
+        assert client.command("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", timeout_ms) == [64]
     finally:
         done.set()
         join_all(writers)

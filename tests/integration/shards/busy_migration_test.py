@@ -9,6 +9,7 @@ import pytest
 
 from durability.random_state import StateBuilder
 from testing import command_generator as names
+from testing.paths import is_sanitized
 from testing.resp import RespError, encode, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
@@ -91,8 +92,8 @@ def write(kind, key, number, count):
             "hash": [("HINCRBY", key, text, 1), ("HSET", key, old, text)],
             "stream": [("XADD", key, f"2-{number}", "f", text), ("XDEL", key, f"1-{old}")],
             "set": [("SADD", key, text), ("SREM", key, member)],
-            # Few writes grow the document, because a sanitizer's realloc copies all of it each time.
-            "json": [("JSON.NUMINCRBY", key, "$.count", 2) if number % 500
+            # A sanitizer's realloc copies the whole document each time that it grows.
+            "json": [("JSON.NUMINCRBY", key, "$.count", 2) if is_sanitized() and number % 500
                      else ("JSON.STRAPPEND", key, "$.log", f'"{number}"'),
                      ("JSON.NUMINCRBY", key, "$.count", 1)],
             "string": [("APPEND", key, text), ("SETRANGE", key, old * 100, text)]}[kind][number % 2]
@@ -121,7 +122,7 @@ def migrate_under_load(shards, kind, size):
             waited_s = time.monotonic() - sent
             longest_s = max(longest_s, waited_s)
             # No target could catch up with a source that the load saturates, as it would under a sanitizer.
-            stop.wait(max(0.002, 3 * waited_s))
+            stop.wait(0.002 + (3 * waited_s if is_sanitized() else 0))
 
     writer = threading.Thread(target=load)
     writer.start()

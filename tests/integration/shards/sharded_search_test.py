@@ -312,7 +312,8 @@ def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
         wait_until("the deletion has begun", lambda: second.command("KEYS", "doc:*") == [])
         other.pipeline([("FT.DROPINDEX", "docs"), ("FT.CREATE", "docs", "PREFIX", 1, "other:", "SCHEMA", "n", "TAG")])
         ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
-        assert error_of(client.read())
+        error = error_of(client.read())  # The deletion may look for its index between the two commands.
+        assert "another index has replaced this one" in error or error == "Unknown index name"
     assert count_documents(first) == 30
 
 
