@@ -27,6 +27,13 @@ Writes OwedBy(const State& state, const raft::Membership& group) {
          WritesWhere(state, [&](const Write& w) { return w.cluster_id == group.cluster_id; });
 }
 
+// Gives up the writes of a copy's generation that the copy lacks.
+void WriteOffAfter(State& state, const Drive& copy) {
+  state.owed &= copy.log.writes | ~WritesWhere(state, [&copy](const Write& w) {
+                  return w.generation == copy.group().generation;
+                });
+}
+
 bool Names(const raft::Membership& group, int machine) {
   return FindMember(group, AddressOfMachine(machine)) != nullptr;
 }
@@ -356,6 +363,7 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
     state.Require(!first_reservation || copies ||
                       std::ranges::count(group.voters, token.reservations.front().node) == 0,
                   "2: a bootstrap record works twice");
+    if (first_reservation && copies && !IsSuperseded(state, group)) WriteOffAfter(state, drive);
     return;
   }
   state.Require(first_reservation, "4: a disk gives up its data before the donor has the record");
@@ -394,10 +402,7 @@ void NoteCopy(State& state, const Drive& copy) {
                            m.drive.group().generation == group.generation &&
                            m.checked.state == identity::State::kServing && m.drive.id != copy.id;
   }
-  if (IsSuperseded(state, group)) return;
-  state.owed &= copy.log.writes | ~WritesWhere(state, [&group](const Write& w) {
-                  return w.generation == group.generation;
-                });
+  if (!IsSuperseded(state, group)) WriteOffAfter(state, copy);
 }
 
 void NoteDealings(State& state, int leader) {
