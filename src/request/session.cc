@@ -93,6 +93,9 @@ void Session::OnInput(net::Connection& connection) {
     if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
     return WatchBlocked();
   }
+  // The loop may not have been notified yet of messages that were queued before this request was
+  // sent. Its reply must not overtake them, because clients use PING to await invalidations.
+  OnPushes();
   Pump(now_ns);
 }
 
