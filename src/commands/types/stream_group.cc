@@ -312,7 +312,9 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
   return parser.Check(ctx);
 }
 
-bool IsIdleFor(const PendingEntry& entry, int64_t min_idle_ms, int64_t now_ms) {
+// RESTORE can put a delivery time into the future, if the source's clock is ahead.
+bool IsIdleFor(const Context& ctx, const PendingEntry& entry, int64_t min_idle_ms, int64_t now_ms) {
+  if (min_idle_ms <= 0 && ctx.db.access().feature_level >= keyspace::kStreamFixesLevel) return true;
   return entry.released() || now_ms - entry.delivered_ms >= min_idle_ms;
 }
 
@@ -377,7 +379,7 @@ void Xclaim(Context& ctx) {
       }
       const PendingEntry* const entry = group.pending().Find(id);
       if (entry == nullptr && !claim.force) continue;
-      if (entry != nullptr && !IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) continue;
+      if (entry != nullptr && !IsIdleFor(ctx, *entry, claim.min_idle_ms, ctx.now_ms())) continue;
       Claim(ctx, claim, id, group, seen.consumer);
       claimed.push_back(id);
     }
@@ -460,7 +462,7 @@ void Xautoclaim(Context& ctx) {
         group.RemovePending(id);
         gone.push_back(id);
         --count;
-      } else if (IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) {
+      } else if (IsIdleFor(ctx, *entry, claim.min_idle_ms, ctx.now_ms())) {
         Claim(ctx, claim, id, group, seen.consumer);
         claimed.push_back(id);
         --count;
@@ -548,7 +550,7 @@ void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& arg
   const auto take = [&](const PendingEntry& entry) {
     if (found.size() >= args.range.limit || entry.id > args.range.to) return false;
     Spend(ctx.budget, {.work = kElementWork / 10});
-    if (IsIdleFor(entry, args.min_idle_ms, ctx.display_ms())) found.push_back(&entry);
+    if (IsIdleFor(ctx, entry, args.min_idle_ms, ctx.display_ms())) found.push_back(&entry);
     return true;
   };
   if (args.has_consumer) {

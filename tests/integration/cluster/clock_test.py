@@ -37,6 +37,20 @@ def expiry_works(client, ahead_ms=0):
     wait_until("it expires", lambda: client.command("EXISTS", "soon") == 0)
 
 
+def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node):
+    source, target = start_node(CLOCK_FAULTS), start_node()
+    set_clock(source, DAY_MS)
+    with source.client() as client:
+        *_, dump = client.pipeline([("XADD", "x", "1-1", "f", "v"), ("XGROUP", "CREATE", "x", "g", 0),
+                                    ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">"), ("DUMP", "x")])
+    for key in "xy":
+        ok(target.command("RESTORE", key, 0, dump))
+    assert target.command("XPENDING", "x", "g", "-", "+", 1) == [[b"1-1", b"c", 0, 1]]
+    assert target.command("XCLAIM", "x", "g", "d", 1, "1-1", "JUSTID") == []
+    assert target.command("XCLAIM", "x", "g", "d", 0, "1-1", "JUSTID") == [b"1-1"]
+    assert target.command("XAUTOCLAIM", "y", "g", "d", 0, "-", "JUSTID")[1] == [b"1-1"]
+
+
 @pytest.mark.parametrize("days", [1, -1])
 def test_expiry_works_after_the_clock_is_corrected(days, start_node):
     node = start_node(CLOCK_FAULTS)
