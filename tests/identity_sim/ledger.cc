@@ -34,6 +34,14 @@ void WriteOffAfter(State& state, const Drive& copy) {
                 });
 }
 
+// Returns true if most voters of the group still have an intact disk of its generation.
+bool HasQuorumOfDisks(const State& state, const raft::Membership& group) {
+  const auto holds = [&group](const Machine& m) {
+    return m.drive.kind == Disk::kIntact && m.drive.group().generation == group.generation;
+  };
+  return 2 * std::ranges::count_if(state.machines, holds) > std::ssize(group.voters);
+}
+
 bool Names(const raft::Membership& group, int machine) {
   return FindMember(group, AddressOfMachine(machine)) != nullptr;
 }
@@ -363,7 +371,9 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
     state.Require(!first_reservation || copies ||
                       std::ranges::count(group.voters, token.reservations.front().node) == 0,
                   "2: a bootstrap record works twice");
-    if (first_reservation && copies && !IsSuperseded(state, group)) WriteOffAfter(state, drive);
+    if (first_reservation && copies && !IsSuperseded(state, group) &&
+        !HasQuorumOfDisks(state, group))
+      WriteOffAfter(state, drive);
     return;
   }
   state.Require(first_reservation, "4: a disk gives up its data before the donor has the record");
