@@ -93,9 +93,6 @@ void Session::OnInput(net::Connection& connection) {
     if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
     return WatchBlocked();
   }
-  // The loop may not have been notified yet of messages that were queued before this request was
-  // sent. Its reply must not overtake them, because clients use PING to await invalidations.
-  OnPushes();
   Pump(now_ns);
 }
 
@@ -168,6 +165,9 @@ void Session::Pump(int64_t now_ns) {
   if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
   EndUnread(now_ns);
   if (batch_.finished() && !replies_left) {
+    // The loop may not have been notified yet of messages that were queued before these requests
+    // were sent. No reply may overtake them, because clients use PING to await invalidations.
+    SendPushes(now_ns / 1'000'000);
     batch_.Reset();
     tracer_.BeforeParsing();
     if (parse_failed_ || !ParseBatch()) {

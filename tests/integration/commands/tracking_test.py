@@ -46,7 +46,7 @@ def test_a_key_that_was_read_is_invalidated_once(node):
 def test_a_reply_does_not_overtake_an_earlier_invalidation(node):
     client, other = tracking(node), node.client()
     client.command("MGET", "a", "b")
-    # The client's loop is notified only at the end of this batch.
+    # The client's loop is notified only after the sleep, unless the machine is busy.
     other.send(b"CONFIG SET tracking-table-max-keys 1\r\nCONFIG SET timeout 999\r\nDEBUG SLEEP 1\r\n")
     wait_until("a key is invalidated", lambda: node.command("CONFIG", "GET", "timeout")[1] == b"999")
     client.send(b"PING\r\n")
