@@ -37,8 +37,9 @@ def expiry_works(client, ahead_ms=0):
     wait_until("it expires", lambda: client.command("EXISTS", "soon") == 0)
 
 
-def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node):
-    source, target = start_node(CLOCK_FAULTS), start_node()
+@pytest.mark.parametrize("level, claimed", [(1, []), (2, [b"1-1"])])
+def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node, level, claimed):
+    source, target = start_node(CLOCK_FAULTS), start_node({"raft.feature-level-max": level})
     set_clock(source, DAY_MS)
     with source.client() as client:
         *_, dump = client.pipeline([("XADD", "x", "1-1", "f", "v"), ("XGROUP", "CREATE", "x", "g", 0),
@@ -47,8 +48,8 @@ def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node):
         ok(target.command("RESTORE", key, 0, dump))
     assert target.command("XPENDING", "x", "g", "-", "+", 1) == [[b"1-1", b"c", 0, 1]]
     assert target.command("XCLAIM", "x", "g", "d", 1, "1-1", "JUSTID") == []
-    assert target.command("XCLAIM", "x", "g", "d", 0, "1-1", "JUSTID") == [b"1-1"]
-    assert target.command("XAUTOCLAIM", "y", "g", "d", 0, "-", "JUSTID")[1] == [b"1-1"]
+    assert target.command("XCLAIM", "x", "g", "d", 0, "1-1", "JUSTID") == claimed
+    assert target.command("XAUTOCLAIM", "y", "g", "d", 0, "-", "JUSTID")[1] == claimed
 
 
 @pytest.mark.parametrize("days", [1, -1])
