@@ -245,15 +245,14 @@ Result<Value> ClusterClient::Status(bool any) {
   // a follower's status is still useful.
   const int64_t patience_ns =
       clock_->MonotonicNs() + std::min<int64_t>(options_.timeout_ms, 3000) * 1'000'000;
+  Value follower;  // Kept across attempts, because the last one may have no time left.
   while (true) {
-    Value follower;
     Result<Leader> leader = FindLeader(deadline_ns, &follower);
     if (leader.ok()) return std::move(leader->status);
-    const int64_t now_ns = clock_->MonotonicNs();
     const bool refused = leader.status().code() == StatusCode::kInvalidArgument;
-    if (any && follower.list && (refused || now_ns > patience_ns)) return follower;
+    if (any && follower.list && (refused || LeftMs(patience_ns) == 0)) return follower;
     ::kiwi::Status why = leader.status();
-    if (!BackOff(deadline_ns, &why)) return why;
+    if (!BackOff(deadline_ns, &why)) return any && follower.list ? Result<Value>(follower) : why;
   }
 }
 

@@ -98,9 +98,10 @@ def test_quorum_loss_is_reported(tmp_path):
         assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
 
 
-def test_the_last_answer_of_a_silent_node_is_reported():
+@pytest.mark.parametrize("command", ["remove 2", "status --local --json"])
+def test_the_last_answer_of_a_silent_node_is_reported(command):
     """The final attempt times out at the deadline, which must not hide the node's earlier answer."""
-    said = encode("node_id", "1", "state", "serving", "role", "follower", "members", "")
+    said = encode("node_id", "1", "state", "serving", "role", "follower", "leader_id", "0", "members", "")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         def answer_twice():
             for _ in range(2):
@@ -109,10 +110,13 @@ def test_the_last_answer_of_a_silent_node_is_reported():
                     client.sendall(said)
         node = threading.Thread(target=answer_twice, daemon=True)
         node.start()
-        refused = ctl("--node", f"127.0.0.1:{listener.getsockname()[1]}", "--timeout", "2", "remove", "2")
+        refused = ctl("--node", f"127.0.0.1:{listener.getsockname()[1]}", "--timeout", "2", *command.split())
         join_all([node], 30)
     assert refused.returncode == 1, refused
-    assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
+    if "status" in command:
+        assert json.loads(refused.stdout)["role"] == "follower", refused
+    else:
+        assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
 
 
 def test_the_password_comes_from_an_option_or_the_environment():
