@@ -199,10 +199,11 @@ def test_a_restore_stops_before_a_time_and_can_keep_times_to_live(start_node, ar
 
 def test_damage_fails_the_restore(start_node, archive, tmp_path):
     node, other = start_node(NO_CHECKS), start_node(NO_CHECKS)
-    for server, folder in ((node, archive), (other, tmp_path / "foreign")):
+    # The length of a frame's head varies, and a foreign file that is longer than the manifest says counts as damaged.
+    for server, folder, payload in ((node, archive, os.urandom(64)), (other, tmp_path / "foreign", 1)):
         catch_up(server, folder)
         for key in ("first", "second"):
-            ok(server.command("SET", key, 1))
+            ok(server.command("SET", key, payload))
             catch_up(server, folder)
 
     def flip(path):

@@ -110,19 +110,21 @@ def test_a_backlog_of_scripts_does_not_starve_a_checkpoint(start_node):
     ok(node.command("DEBUG", "POPULATE", 300_000))
     for start in range(0, 100_000, 10_000):
         node.command("HSET", "large", *(word for i in range(start, start + 10_000) for word in (i, i)))
+    # Scripts also run while the checkpoint waits for the disk. With such long ones, that adds little to their count.
+    very_slow = ("EVAL", "for i = 1, 3e7 do end return redis.call('INCR', 'n')", 0)
     done = threading.Event()
 
     def write():
         with node.client() as client:
             while not done.is_set():
-                client.pipeline([SLOW_WRITE] * 4)
+                client.command(*very_slow)
 
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         writers = [pool.submit(write) for _ in range(4)]
         try:
             before = int(wait_until("the scripts run", lambda: node.command("GET", "n")))
             ok(node.command("RAFT.CHECKPOINT"))
-            assert int(node.command("GET", "n")) - before < 100
+            assert int(node.command("GET", "n")) - before < 60
         finally:
             done.set()
     for writer in writers:
