@@ -5,7 +5,9 @@ target_link_libraries(fuzz_replay PRIVATE kiwi_testing)
 target_precompile_headers(fuzz_replay REUSE_FROM kiwi_test_main)
 
 # Each valid input loads the whole table of options a dozen times.
-set(config_fuzz_mutations 3000)
+if(KIWI_SANITIZE)
+  set(config_fuzz_mutations 3000)
+endif()
 
 add_custom_target(fuzzers)
 file(GLOB sources CONFIGURE_DEPENDS *_fuzz.cc)
