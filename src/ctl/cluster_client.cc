@@ -249,10 +249,10 @@ Result<Value> ClusterClient::Status(bool any) {
   while (true) {
     Result<Leader> leader = FindLeader(deadline_ns, &follower);
     if (leader.ok()) return std::move(leader->status);
-    const bool refused = leader.status().code() == StatusCode::kInvalidArgument;
-    if (any && follower.list && (refused || LeftMs(patience_ns) == 0)) return follower;
+    const bool has_fallback = any && follower.list;
     ::kiwi::Status why = leader.status();
-    if (!BackOff(deadline_ns, &why)) return any && follower.list ? Result<Value>(follower) : why;
+    if ((has_fallback && LeftMs(patience_ns) == 0) || !BackOff(deadline_ns, &why))
+      return has_fallback ? Result<Value>(follower) : why;
   }
 }
 

@@ -91,7 +91,7 @@ class ClusterClient {
   // calls are also restricted to the node that sent it.
   void Pin(const Value& status);
   // Returns the leader's RAFT.STATUS. If `any` is true and no leader is found within 3 s, returns
-  // another node's status instead.
+  // the last status that another node has sent in that time.
   Result<Value> Status(bool any);
   // Finds the leader and sends the command. It retries only after errors that prove that the
   // command had no effect. Returns kUnknownOutcome if the connection broke after sending.
