@@ -296,6 +296,12 @@ bool LoopPool::MoveToOtherLoop(Connection& connection, std::function<void(Connec
   return true;
 }
 
+bool LoopPool::IsDraining(const Loop& loop) const {
+  MutexLock lock(impl_->mu);
+  return std::ranges::any_of(impl_->members,
+                             [&](const MemberPtr& m) { return &m->loop == &loop && m->draining; });
+}
+
 Loop& LoopPool::first() {
   MutexLock lock(impl_->mu);
   KIWI_CHECK(!impl_->members.empty(), "the network pool has not been started");

@@ -56,6 +56,8 @@ class LoopPool {
   // least two more connections than the least loaded one. Returns false if the connection stays.
   // Call this on the connection's loop. `done` is passed to Connection::MoveTo.
   bool MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done);
+  // Returns true if `loop` is being removed, so that all its connections must move.
+  bool IsDraining(const Loop& loop) const;
 
   Loop& first();
   // Wakes one loop, a different one with each call.

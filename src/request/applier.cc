@@ -742,7 +742,8 @@ Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
   KIWI_RETURN_IF_ERROR(snapshots_->InstallSnapshot(stage));
   AdvanceClock(stage.clock());
   RefreshBans();
-  ServeBlocked(nullptr);
+  // Propose nothing from here: the snapshot leaves the outcome of forwarded writes unknown.
+  if (path_ != nullptr) path_->blocked.ResumeIf([](const Batch&) { return true; });
   keyspace_->TellEntryApplied();
   connection::PushQueue::Wake();
   return {};

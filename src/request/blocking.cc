@@ -29,8 +29,8 @@ using resp::ReplyWriter;
 
 // --- waiting for keys ---
 
-BlockedClients::BlockedClients(Clock* clock, Dispatcher* dispatcher)
-    : clock_(clock), dispatcher_(dispatcher) {}
+BlockedClients::BlockedClients(keyspace::Keyspace* keyspace, Clock* clock, Dispatcher* dispatcher)
+    : keyspace_(keyspace), clock_(clock), dispatcher_(dispatcher) {}
 
 BlockedClients::~BlockedClients() { Stop(); }
 
@@ -251,6 +251,20 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
+void BlockedClients::OnNewValue(BlockedQueue& queue, const keyspace::Object* object) {
+  const commands::Blocking& blocking = *queue.blocking;
+  const bool fits = object != nullptr && object->type() == blocking.type;
+  queue.servable = fits ? blocking.servable(*object, queue.name) : 0;
+  // If the command needs the key or one of its consumer groups to exist, and it is gone, wake the
+  // clients so that they find out.
+  const bool gone = blocking.needs_key && (!fits || queue.servable == commands::Blocking::kGone);
+  queue.recheck = queue.recheck || gone;
+  const uint64_t version = fits && blocking.version != nullptr ? blocking.version(*object) : 0;
+  const bool anything_new =
+      blocking.version == nullptr || std::exchange(queue.version, version) != version;
+  if ((queue.servable > 0 && anything_new) || queue.recheck) Wake(queue);
+}
+
 // Wakes the queues of the changed key. Both this method and Add run under the key's stripe lock, so
 // a client cannot miss a change between finding the key empty and joining the queue.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
@@ -260,20 +274,7 @@ void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (of_db == queues_.end()) return;
   const auto of_key = of_db->second.find(change.key);
   if (of_key == of_db->second.end()) return;
-  for (BlockedQueue& queue : of_key->second) {
-    const commands::Blocking& blocking = *queue.blocking;
-    const bool fits = change.object != nullptr && change.object->type() == blocking.type;
-    queue.servable = fits ? blocking.servable(*change.object, queue.name) : 0;
-    // If the command needs the key or one of its consumer groups to exist, and it is gone, wake the
-    // clients so that they find out.
-    const bool gone = blocking.needs_key && (!fits || queue.servable == commands::Blocking::kGone);
-    queue.recheck = queue.recheck || gone;
-    const uint64_t version =
-        fits && blocking.version != nullptr ? blocking.version(*change.object) : 0;
-    const bool anything_new =
-        blocking.version == nullptr || std::exchange(queue.version, version) != version;
-    if ((queue.servable > 0 && anything_new) || queue.recheck) Wake(queue);
-  }
+  for (BlockedQueue& queue : of_key->second) OnNewValue(queue, change.object);
 }
 
 void BlockedClients::OnDatabaseChanged(int db) {
@@ -281,10 +282,13 @@ void BlockedClients::OnDatabaseChanged(int db) {
   MutexLock lock(mu_);
   const auto of_db = queues_.find(db);
   if (of_db == queues_.end()) return;
+  // All stripes are held. An expired key counts as live here, and its client then waits again.
+  const keyspace::Db contents(*keyspace_, db, {});
   for (auto& [key, queues] : of_db->second) {
     for (BlockedQueue& queue : queues) {
-      queue.recheck = true;
-      Wake(queue);
+      // What a reader knows of the old stream, such as its last id, says nothing about the new one.
+      if (queue.blocking->type == keyspace::Type::kStream) queue.recheck = true;
+      OnNewValue(queue, contents.FindNoTouch(key));
     }
   }
 }

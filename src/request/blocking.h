@@ -63,7 +63,7 @@ struct BlockedQueue {
 class BlockedClients final : public keyspace::ChangeListener {
  public:
   // The arguments must outlive this object.
-  BlockedClients(Clock* clock, Dispatcher* dispatcher);
+  BlockedClients(keyspace::Keyspace* keyspace, Clock* clock, Dispatcher* dispatcher);
   ~BlockedClients() override;  // Calls Stop().
 
   // Blocks the batch's next command and takes ownership of `batch`. A non-null `db` means that the
@@ -138,6 +138,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   BlockedQueue& EndTurn(Batch& batch) KIWI_REQUIRES(mu_);
   void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
+  // Wakes the queue if the key's new value, which may be null, concerns its clients.
+  void OnNewValue(BlockedQueue& queue, const keyspace::Object* object) KIWI_REQUIRES(mu_);
   Batch* Take(uint64_t client_id) KIWI_REQUIRES(mu_);
   // Returns the batch of the first client in the queue, or null. Clients that are being killed are
   // skipped and moved to `killed`, and the caller must resume them. The queue must have `woken` or
@@ -145,6 +147,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
   void Thread();
 
+  keyspace::Keyspace* const keyspace_;
   Clock* const clock_;
   Dispatcher* const dispatcher_;
   // The size of waiters_, for reading without the lock.

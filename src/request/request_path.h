@@ -70,7 +70,7 @@ struct RequestPath {
         lookups(&peers, &keyspace.scripts(), in.clients, &admission, &dispatcher, &recorder),
         replica_waits(&node, in.clock, &dispatcher),
         slot_waits(&keyspace.slots(), in.clock, &dispatcher),
-        blocked(in.clock, &dispatcher),
+        blocked(&keyspace, in.clock, &dispatcher),
         blocking(&keyspace, &blocked, &replica_waits, &dispatcher, &reads, &recorder,
                  &node.running_clock()) {}
 

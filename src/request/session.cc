@@ -387,7 +387,9 @@ void Session::CloseSoon(std::string_view reason) {
 // --- moving between loops ---
 
 void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
-  if (in_flight_ && !paused_ && !StopBlocking()) {
+  // Another client can overtake a blocked one that is in transit. Rebalancing does not justify
+  // that, because a blocked client causes no load.
+  if (in_flight_ && !paused_ && !(services_.loops->IsDraining(loop()) && StopBlocking())) {
     move_wanted_ = true;
     return;
   }

@@ -126,6 +126,7 @@ def test_a_failed_push_affects_no_blocked_client(start_node):
 
 
 THREADS = {"runtime.network-threads-min": 4, "runtime.network-threads-max": 4}
+ONE_THREAD = dict.fromkeys(THREADS, 1)
 
 
 def resize(client, threads):
@@ -288,6 +289,37 @@ def test_swapdb_move_and_rename_wake_blocked_clients(node, client):
     client.command("SELECT", 0)
     client.command("RENAME", "p", "q")
     assert waits.read() == [b"q", b"y"]
+
+
+def test_swapdb_replies_after_blocked_clients_are_served(start_node):
+    node = start_node(ONE_THREAD)
+    node.command("RPUSH", "q", *range(20), db=1)
+    clients = [waiting(node, "BLPOP", "q", 0) for _ in range(20)]
+    assert node.client().pipeline([("SWAPDB", 0, 1), ("LLEN", "q")]) == ["OK", 0]
+    assert [int(client.read()[1]) for client in clients] == list(range(20))
+
+
+def test_rebalancing_leaves_blocked_clients_in_their_queue(start_node):
+    """Each round adds a network thread just before its push."""
+    node = start_node(ONE_THREAD)
+    for threads in range(2, 9):
+        clients = [waiting(node, "BLPOP", "q", 0) for _ in range(40)]
+        grow = ("CONFIG", "SET", *(word for option in THREADS for word in (option, threads)))
+        assert node.client().pipeline([grow, ("RPUSH", "q", *range(40)), ("LLEN", "q")]) == ["OK", 40, 0]
+        assert [int(client.read()[1]) for client in clients] == list(range(40))
+
+
+def test_a_snapshot_serves_the_blocked_clients_of_a_follower(start_cluster):
+    cluster = start_cluster(STEADY | FAULTS | {"raft.leader-wait-ms": 60_000})
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    waits = waiting(follower, "BLPOP", "q", 0)
+    ok(follower.command("FAULT.INJECT", "partition", "from", leader.id, "to", follower.id))
+    leader.command("RPUSH", "q", "x")
+    last = leader.status()["last_index"]
+    wait_until("the leader has compacted its log",
+               lambda: leader.ask("RAFT.CHECKPOINT") == "OK" and leader.status()["first_index"] > last)
+    ok(follower.command("FAULT.CLEAR"))
+    assert waits.read() == [b"q", b"x"]
 
 
 def test_earlier_replies_leave_before_a_follower_blocks(cluster):
