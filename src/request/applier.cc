@@ -742,8 +742,7 @@ Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
   KIWI_RETURN_IF_ERROR(snapshots_->InstallSnapshot(stage));
   AdvanceClock(stage.clock());
   RefreshBans();
-  // Propose nothing from here: the snapshot leaves the outcome of forwarded writes unknown.
-  if (path_ != nullptr) path_->blocked.ResumeIf([](const Batch&) { return true; });
+  ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
   connection::PushQueue::Wake();
   return {};

@@ -192,6 +192,9 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
 
 void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) {
   KIWI_DCHECK(meta.index >= parts_.applied->index(), "a snapshot never rolls the state back");
+  // Settle the forwarded writes first. The snapshot cannot contain later ones, such as the pops of
+  // the blocked clients that it wakes, so their outcome will be known.
+  parts_.proposer->OnSnapshotInstalled(meta.term);
   parts_.entry_clock->Observe(stage.clock());
   if (const Status status = parts_.machine->InstallSnapshot(stage); !status.ok()) {
     KIWI_LOG(kError,
@@ -206,7 +209,6 @@ void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& st
   mark_stored_ = false;
   parts_.applied->SetPosition(meta.term, meta.index);
   KIWI_LOG(kInfo, "snapshot installed index={} term={}", meta.index, meta.term);
-  parts_.proposer->OnSnapshotInstalled(meta.term);
   parts_.driver->OnSnapshotInstalled(meta);
 }
 
