@@ -814,6 +814,9 @@ bool BlockingController::MaySeeElements(const Batch& batch, const Request& reque
                                         Wakes wakes) const {
   if (wakes == Wakes::kNobody || request.command == nullptr || IsPush(*request.command))
     return false;
+  // Scripts are judged by the keys that they name, so that a pipeline of them can share a pass.
+  if (request.command->Is(commands::kAllStripes) && !request.command->Is(commands::kScript))
+    return true;
   return (wakes == Wakes::kByNamedKey && MayUseAwaitedTypes(*request.command)) ||
          NamesAwaitedKey(*request.command, batch.ArgsOf(request));
 }

@@ -291,16 +291,17 @@ def test_swapdb_move_and_rename_wake_blocked_clients(node, client):
     assert waits.read() == [b"q", b"y"]
 
 
-def test_swapdb_replies_after_blocked_clients_are_served(start_node):
+@pytest.mark.parametrize("count", [("LLEN", "q"), ("DBSIZE",)], ids=lambda command: command[0])
+def test_swapdb_replies_after_blocked_clients_are_served(start_node, count):
     node = start_node(ONE_THREAD)
     node.command("RPUSH", "q", *range(20), db=1)
     clients = [waiting(node, "BLPOP", "q", 0) for _ in range(20)]
-    assert node.client().pipeline([("SWAPDB", 0, 1), ("LLEN", "q")]) == ["OK", 0]
+    assert node.client().pipeline([("SWAPDB", 0, 1), count]) == ["OK", 0]
     assert [int(client.read()[1]) for client in clients] == list(range(20))
 
 
 def test_rebalancing_leaves_blocked_clients_in_their_queue(start_node):
-    """Each round adds a network thread just before its push."""
+    """In each round, a push races with the start of another network thread."""
     node = start_node(ONE_THREAD)
     for threads in range(2, 9):
         clients = [waiting(node, "BLPOP", "q", 0) for _ in range(40)]
