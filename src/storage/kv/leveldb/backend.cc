@@ -315,8 +315,8 @@ class CompactionEnv final : public leveldb::EnvWrapper {
     if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
   // Compacts all levels from the top down, so that deleted keys are dropped before they are copied.
+  // One thread at a time may call this.
   void CompactAll(leveldb::DB* db) {
-    MutexLock lock(compact_all_mu_);
     ReleaseIfFlushWaits(db);
     compacting_thread_ = gettid();
     db->CompactRange(nullptr, nullptr);
@@ -403,7 +403,6 @@ class CompactionEnv final : public leveldb::EnvWrapper {
   }
 
   const std::unique_ptr<leveldb::Env> owned_;
-  Mutex compact_all_mu_;                     // Serializes CompactAll.
   std::atomic<pid_t> compacting_thread_{0};  // The thread in CompactAll, or 0.
   Mutex mu_;
   CondVar finished_;
@@ -472,6 +471,7 @@ class LevelEngine final : public DiskEngine {
   ~LevelEngine() override { resources_->env->Release(); }
 
   Status Write(const WriteOptions& options, WriteBatch* batch) override {
+    ReaderLock no_compaction(compaction_mu_);
     KIWI_RETURN_IF_ERROR(WriteSyncNote());
     auto* level = static_cast<LevelBatch*>(batch);
     if (!level->has_ranges()) {
@@ -485,6 +485,7 @@ class LevelEngine final : public DiskEngine {
   }
 
   Status Sync() override {
+    ReaderLock no_compaction(compaction_mu_);
     leveldb::WriteBatch empty;
     return WriteNative(true, &empty);
   }
@@ -497,6 +498,7 @@ class LevelEngine final : public DiskEngine {
     // compaction that follows a flush.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasSpaceForCopy())
       return Compact();
+    ReaderLock no_compaction(compaction_mu_);
     resources_->env->ReleaseIfFlushWaits(db_.get());
     const Slice nowhere;
     db_->CompactRange(&nowhere, &nowhere);
@@ -504,6 +506,7 @@ class LevelEngine final : public DiskEngine {
     return WriteNative(false, &empty);
   }
   Status Compact() override {
+    WriterLock lock(compaction_mu_);
     resources_->env->CompactAll(db_.get());
     leveldb::WriteBatch empty;
     return WriteNative(false, &empty);
@@ -587,6 +590,9 @@ class LevelEngine final : public DiskEngine {
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
+  // Keeps writes and flushes out of Compact. If a sync or a flush fails during a manual compaction,
+  // LevelDB 1.23 cancels the running step, which then dereferences a null pointer.
+  SharedMutex compaction_mu_;
   // Held exclusively from the time a DeleteRange is expanded until the deletions have been written.
   SharedMutex ranges_mu_;
 };

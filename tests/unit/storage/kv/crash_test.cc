@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <atomic>
+#include <chrono>
 #include <memory>
 #include <stdexcept>
 #include <string>
@@ -358,18 +359,23 @@ TEST_P(Crash, SurvivesFullDiskInBackgroundWork) {
   EXPECT_GE(Consecutive(), acknowledged);
 }
 
-using LevelDbCrash = Crash;
+class LevelDbCrash : public Crash {
+ protected:
+  void WriteOverlappingTables() {
+    backend_.reset();
+    write_buffer_bytes_ = 32 << 20;
+    Open();
+    for (int i = 0; i < 600; ++i) ASSERT_TRUE(Put(std::to_string(i), std::string(10000, 'x')).ok());
+    ASSERT_TRUE(backend_->Flush().ok());
+    ASSERT_TRUE(Put("0", "newer").ok());
+    ASSERT_TRUE(backend_->Flush().ok());
+  }
+};
 INSTANTIATE_TEST_SUITE_P(All, LevelDbCrash, ::testing::Values("leveldb"));
 
 // A node that refuses writes may never call Resume(), but needs the space for its next checkpoint.
 TEST_P(LevelDbCrash, FailedCompactionFreesItsTablesWithoutResume) {
-  backend_.reset();
-  write_buffer_bytes_ = 32 << 20;
-  Open();
-  for (int i = 0; i < 600; ++i) ASSERT_TRUE(Put(std::to_string(i), std::string(10000, 'x')).ok());
-  ASSERT_TRUE(backend_->Flush().ok());
-  ASSERT_TRUE(Put("0", "newer").ok());  // A second table that overlaps the first.
-  ASSERT_TRUE(backend_->Flush().ok());
+  WriteOverlappingTables();
   const uint64_t bytes_max = backend_->GetStats().disk_bytes + 100'000;
 
   fault_fs_.faults().LimitSpace(3 << 20);
@@ -379,6 +385,30 @@ TEST_P(LevelDbCrash, FailedCompactionFreesItsTablesWithoutResume) {
 
   fault_fs_.faults().UnlimitSpace();
   ASSERT_TRUE(backend_->Resume().ok());
+  PowerCut();
+  EXPECT_EQ(Get("0"), "newer");
+  EXPECT_EQ(Consecutive(), 600);
+}
+
+TEST_P(LevelDbCrash, SurvivesFailedSyncDuringCompaction) {
+  WriteOverlappingTables();
+  const uint64_t with_new_table = backend_->GetStats().disk_bytes + (2 << 20);
+  fault_fs_.faults().OnlyPathsWith(".ldb");
+  fault_fs_.faults().SlowSyncs(std::chrono::milliseconds(300));
+  std::atomic<bool> compacted{false};
+  std::thread compaction([&] {
+    (void)backend_->Compact();
+    compacted = true;
+  });
+  EXPECT_TRUE(testing::Eventually(
+      [&] { return compacted || backend_->GetStats().disk_bytes > with_new_table; }));
+
+  fault_fs_.faults().Clear();
+  fault_fs_.faults().FailAllSyncs(true);
+  EXPECT_FALSE(Put("lost", "1", true).ok());
+  compaction.join();
+
+  fault_fs_.faults().Clear();
   PowerCut();
   EXPECT_EQ(Get("0"), "newer");
   EXPECT_EQ(Consecutive(), 600);
