@@ -21,6 +21,7 @@ from testing.shards import Shards
 
 SUPERVISOR = pytest.StashKey[Supervisor]()
 FAILED = pytest.StashKey[bool]()
+CELLS = 100
 
 
 def pytest_addoption(parser):
@@ -39,7 +40,7 @@ def pytest_addoption(parser):
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
     add("--suites", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
-    add("--cells", type=int, default=100, help="the matrix test runs about this many cells under each condition")
+    add("--cells", type=int, default=CELLS, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 
 
@@ -62,7 +63,8 @@ def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if item not in unwanted]
     # Exclusive tests come last, so that the workers drain only once.
     items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
-    if config.option.soak:
+    # These runs last as long as the caller has asked for. Each wait in them still has its own deadline.
+    if config.option.soak or config.option.cells > CELLS:
         for item in items:
             item.add_marker(pytest.mark.timeout(0), append=False)
 
