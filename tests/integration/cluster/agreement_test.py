@@ -83,7 +83,7 @@ def test_a_setting_takes_effect_after_all_nodes_were_killed(cluster):
 def test_a_rewritten_file_does_not_undo_a_later_config_set():
     with ConfiguredServer("maxmemory 1gb\n") as node:
         ok(node.command("CONFIG", "SET", "maxmemory", 10**8))
-        before = node.status()["applied_index"]
+        before = node.status()["last_index"]  # A reply can precede the update of applied_index.
         rewrite, later = node.client().pipeline([("CONFIG", "REWRITE"), ("CONFIG", "SET", "maxmemory", 10**9)])
         assert rewrite == later == "OK"
         wait_until("the saved value is recorded", lambda: node.status()["applied_index"] >= before + 2)
