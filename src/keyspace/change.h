@@ -94,7 +94,7 @@ class ChangeListener {
   virtual void OnRecordApplied() {}
   // The whole keyspace was replaced. OnDatabaseChanged follows for each database.
   virtual void OnContentsReplaced() {}
-  // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
+  // Any key of `db` may have changed, as by a flush, a swap or a snapshot. All stripes are held.
   virtual void OnDatabaseChanged(int db) = 0;
   // Called when the entry being applied publishes a Pub/Sub message. Each node delivers the message
   // to its own subscribers, but only after the earlier messages that `barrier` identifies (see

@@ -286,7 +286,7 @@ void BlockedClients::OnDatabaseChanged(int db) {
   const keyspace::Db contents(*keyspace_, db, {});
   for (auto& [key, queues] : of_db->second) {
     for (BlockedQueue& queue : queues) {
-      // What a reader knows of the old stream, such as its last id, says nothing about the new one.
+      // The stream may have been replaced, so its readers must check their ids and groups again.
       if (queue.blocking->type == keyspace::Type::kStream) queue.recheck = true;
       OnNewValue(queue, contents.FindNoTouch(key));
     }

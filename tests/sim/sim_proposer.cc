@@ -207,7 +207,7 @@ void SimProposer::OnSnapshotInstalled(const raft::SnapshotMeta& meta) {
       Finish(Own(proposal), WriteResult::kUnknown);
   }
   Outcomes outcomes;
-  tracker_.OnSnapshotInstalled(meta.term, &outcomes);
+  tracker_.OnInstallingSnapshot(meta.term, &outcomes);
   parts_.report->forwards_under_snapshot += outcomes.unknown.size();
   Settle(outcomes, [&](const Attempt& attempt) {
     return attempt.stage == Stage::kForwarded && attempt.term <= meta.term;

@@ -194,7 +194,7 @@ void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& st
   KIWI_DCHECK(meta.index >= parts_.applied->index(), "a snapshot never rolls the state back");
   // Settle the forwarded writes first. The snapshot cannot contain later ones, such as the pops of
   // the blocked clients that it wakes, so their outcome will be known.
-  parts_.proposer->OnSnapshotInstalled(meta.term);
+  parts_.proposer->OnInstallingSnapshot(meta.term);
   parts_.entry_clock->Observe(stage.clock());
   if (const Status status = parts_.machine->InstallSnapshot(stage); !status.ok()) {
     KIWI_LOG(kError,

@@ -163,7 +163,7 @@ void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
     RemoveForwardedUpTo(term - 1, &outcomes->lost);
 }
 
-void ProposalTracker::OnSnapshotInstalled(Term term, Outcomes* outcomes) {
+void ProposalTracker::OnInstallingSnapshot(Term term, Outcomes* outcomes) {
   RemoveForwardedUpTo(term,
                       KIWI_MUTANT(kSnapshotLosesForwarded) ? &outcomes->lost : &outcomes->unknown);
 }

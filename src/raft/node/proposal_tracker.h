@@ -99,7 +99,7 @@ class ProposalTracker {
   // Call after an entry of `term` was fully applied. A snapshot does not count.
   void OnApplied(Term term, Outcomes* outcomes);
   // Call when the state machine installs a snapshot, before it applies any later entry.
-  void OnSnapshotInstalled(Term term, Outcomes* outcomes);
+  void OnInstallingSnapshot(Term term, Outcomes* outcomes);
   // Returns the size of the records of all forwarded proposals that are still tracked.
   size_t forwarded_bytes() const { return forwarded_bytes_; }
 

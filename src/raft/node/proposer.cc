@@ -333,10 +333,10 @@ void Proposer::OnApplied(Term term) {
   Unblock();
 }
 
-void Proposer::OnSnapshotInstalled(Term term) {
+void Proposer::OnInstallingSnapshot(Term term) {
   MutexLock lock(mu_);
   ProposalTracker::Outcomes outcomes;
-  tracker_.OnSnapshotInstalled(term, &outcomes);
+  tracker_.OnInstallingSnapshot(term, &outcomes);
   Settle(outcomes);
 }
 

@@ -139,7 +139,7 @@ class Proposer final : public ForwardedProposals {
   // --- For the applier ---
   Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) override KIWI_EXCLUDES(mu_);
   void OnApplied(Term term) KIWI_EXCLUDES(mu_);
-  void OnSnapshotInstalled(Term term) KIWI_EXCLUDES(mu_);
+  void OnInstallingSnapshot(Term term) KIWI_EXCLUDES(mu_);
 
   // --- For the transport's thread ---
   void OnForward(NodeId from, std::string message) KIWI_EXCLUDES(mu_);
