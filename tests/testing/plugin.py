@@ -63,10 +63,12 @@ def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if item not in unwanted]
     # Exclusive tests come last, so that the workers drain only once.
     items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
-    # These runs last as long as the caller has asked for. Each wait in them still has its own deadline.
-    if config.option.soak or config.option.cells > CELLS:
-        for item in items:
+    slice_timeout = float(config.getini("timeout")) * config.option.cells / CELLS
+    for item in items:
+        if config.option.soak:
             item.add_marker(pytest.mark.timeout(0), append=False)
+        elif item.originalname == "test_a_slice" and config.option.cells > CELLS:
+            item.add_marker(pytest.mark.timeout(slice_timeout))
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
