@@ -27,8 +27,8 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine. If the thread is a worker,
-  // its pool runs an extra thread as a substitute for the duration of the scope. Scopes may nest.
+  // Marks a scope in which the calling thread waits for another machine or a background job. If the
+  // thread is a worker, its pool runs a substitute for the duration of the scope. Scopes may nest.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool

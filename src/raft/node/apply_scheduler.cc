@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/scheduler/worker_pool.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/entry_trace.h"
@@ -334,6 +335,7 @@ void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
 }
 
 Status ApplyScheduler::WaitCheckpoint(const std::atomic<bool>& given_up) {
+  const scheduler::WorkerPool::LongWait wait;
   const uint64_t number = parts_.checkpoints->Request();
   for (;;) {
     // Do the applier's work here (finish any half-applied entry and begin the checkpoint), because

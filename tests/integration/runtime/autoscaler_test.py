@@ -7,8 +7,10 @@ import socket
 import threading
 import time
 
-from testing.resp import encode, info
-from testing.server import Server
+import pytest
+
+from testing.resp import encode, info, ok, unanswered
+from testing.server import FAULTS, Server
 from testing.wait import join_all, wait_until
 
 
@@ -280,3 +282,17 @@ def test_the_loops_are_limited_to_the_usable_cores():
     node = Server()
     node.start(command=["taskset", "--cpu-list", str(cores[0]), *node.command_line()])
     assert runtime(node.client())["network_threads_max"] == "1"
+
+
+@pytest.mark.parametrize("command", ["RAFT.FETCH_BACKUP 0", "RAFT.CHECKPOINT", "SAVE"])
+def test_a_wait_for_a_checkpoint_does_not_occupy_the_only_worker(start_node, command):
+    """The pool cannot grow, as during the cooldown after a failed growth."""
+    node = start_node(FAULTS | {"runtime.storage-threads-max": 1, "runtime.storage-reserve": "no"})
+    waiting, other = node.client(), node.client()
+    ok(other.command("SET", "a", 1))
+    ok(other.command("FAULT.INJECT", "slow-disk", 60_000))
+    waiting.send(encode(*command.split()))
+    wait_until("the checkpoint begins", lambda: info(other)["aof_rewrite_in_progress"] == "1")
+    assert other.command("KEYS", "*") == [b"a"]
+    assert unanswered(waiting)
+    node.kill()
