@@ -28,7 +28,7 @@ bool HasOtherVoters(Components& parts) {
 
 Status MeetPeers(Components& parts) {
   parts.recovery_job.Load();
-  parts.membership.identity.Start(parts.hooks.request_restart);
+  parts.membership.identity.Start();
   if (!parts.cluster) return {};
   KIWI_RETURN_IF_ERROR(parts.peer_calls.Start(&parts.cluster->router()));
   return parts.cluster->Start();
@@ -77,6 +77,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
             parts_.membership.cluster_watch.RefuseAsShard();
         });
   }
+  parts_.membership.identity.SetRestartHandler(hooks.request_restart);
   FollowUsers();
 }
 

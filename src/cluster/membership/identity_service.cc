@@ -146,8 +146,7 @@ IdentityService::IdentityService(const LocalNode& local, const raft::Member& sel
   local_.cluster->transport().calls().SetCallee(raft::CallService::kIdentity, this);
 }
 
-void IdentityService::Start(std::function<void()> restart) {
-  restart_ = std::move(restart);
+void IdentityService::Start() {
   started_ns_ = local_.clock->MonotonicNs();
   const NodeView self = OwnView();
   seeks_token_ =

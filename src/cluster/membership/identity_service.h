@@ -54,9 +54,11 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void SetJobHandler(std::function<Result<std::string>(const identity::Request&)> serve) {
     serve_job_ = std::move(serve);
   }
-  // Call this after starting the Raft node, and before starting the transport. `restart` requests a
-  // clean restart of the process.
-  void Start(std::function<void()> restart);
+  // `restart` requests a clean restart of the process.
+  void SetRestartHandler(std::function<void()> restart) { restart_ = std::move(restart); }
+  // Call this after starting the Raft node, and before starting the transport. Clients may already
+  // be using the service, because a sole voter accepts them during its replay.
+  void Start();
   // Returns true if this node is a sole voter that must call Listen before its Raft node resumes.
   bool MustListen() const;
   // Blocks for half a second, in which a cluster that has outgrown this disk can call
@@ -141,9 +143,9 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<void(std::span<const identity::Whereabouts>)> note_whereabouts_;
   std::function<Result<std::string>(const identity::Request&)> serve_job_;
   std::function<void()> restart_;
-  int64_t started_ns_ = 0;
+  std::atomic<int64_t> started_ns_{0};
   // The node started uninitialized, and can become a member without an operator.
-  bool seeks_token_ = false;
+  std::atomic<bool> seeks_token_{false};
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};

@@ -1,5 +1,6 @@
 """Every report of a node's health shows the same conditions, and each condition ends when its remedy is followed."""
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -186,12 +187,12 @@ def lone_node(args=None):
 
 
 @contextlib.contextmanager
-def repeating(*actions):
+def repeating(*actions, pause=0):
     """Calls each function again and again in a thread of its own, until the block ends."""
     done = threading.Event()
 
     def repeat(action):
-        while not done.is_set():
+        while not done.wait(pause):
             action()
     threads = [threading.Thread(target=repeat, args=(action,)) for action in actions]
     for thread in threads:
@@ -664,6 +665,21 @@ def test_a_single_node_says_that_it_replays(systemd):
             assert error_of(client.command("GET", "n")).startswith("NOAUTH")
     with node.client() as client:
         assert client.pipeline([("AUTH", "new"), ("GET", "n")]) == ["OK", count]
+
+
+@pytest.mark.parametrize("sharded", [False, True], ids=["standalone", "shard"])
+def test_clients_overlap_the_end_of_a_replay(sharded):
+    """Most components start after the replay, while clients are served. ThreadSanitizer checks what they share."""
+    node = lone_node({"cluster-enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"} if sharded else {})
+    with node.client() as client:
+        count = fill_log(client, node)
+    node.kill()
+    await_loading(node.start(wait=False))
+    commands = ["INFO everything", "RAFT.STATUS", "ROLE", "LASTSAVE", "CONFIG GET *", "PUBLISH channel message",
+                "CLUSTER INFO", "CLUSTER NODES", "SHARD STATUS", "SENTINEL MASTERS"]
+    actions = [functools.partial(node.command, *line.split()) for line in commands]
+    with repeating(*actions, lambda: probe(node, "/metrics"), pause=0.02):
+        wait_until("the replay ends", lambda: node.command("GET", "n") == count, PROCESS_SECONDS)
 
 
 def test_a_stop_does_not_wait_for_the_replay():
