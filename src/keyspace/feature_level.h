@@ -12,6 +12,8 @@ inline constexpr uint64_t kCheckedBoundsLevel = 2;
 // A consumer group has read no more entries than were added, and its lag is at most the length of
 // the stream. XREAD's "+" skips deleted entries (docs/decisions/096-one-primary.md).
 inline constexpr uint64_t kStreamFixesLevel = 2;
+// The member that converts a sorted set to a tree keeps the score -0.
+inline constexpr uint64_t kNegativeZeroLevel = 2;
 // The command IMPORT exists (docs/decisions/098-import-mode.md).
 inline constexpr uint64_t kImportModeLevel = 2;
 // JSON documents can be stored (docs/decisions/099-json.md).

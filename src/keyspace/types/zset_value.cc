@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "keyspace/blob.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/types/packed_reader.h"
 #include "keyspace/types/type.h"
 
@@ -210,7 +211,8 @@ uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
 
 // --- writing ---
 
-ZsetWriter::ZsetWriter(Db& db, std::string_view key) : edit_(db, key) {
+ZsetWriter::ZsetWriter(Db& db, std::string_view key)
+    : edit_(db, key), feature_level_(db.access().feature_level) {
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kZset, "another type");
 }
 
@@ -264,7 +266,12 @@ void ZsetWriter::Set(const Member& member, double score) {
   const bool fits = member.score ||
                     (static_cast<int64_t>(member.place.rank) < options.zset_max_listpack_entries &&
                      static_cast<int64_t>(member.name.size()) <= options.zset_max_listpack_value);
-  fits ? PutPacked(block) : ConvertToTree(PackedZset(block).Items());
+  if (fits) return PutPacked(block);
+  const PackedZset grown(block);
+  std::vector<ScoredMember> items = grown.Items();
+  // Redis converts before it adds the member, so packing must not cost it the sign of a zero.
+  if (feature_level_ >= kNegativeZeroLevel) items[grown.Find(member.name).rank].score = score;
+  ConvertToTree(items);
 }
 
 bool ZsetWriter::Remove(std::string_view member) {

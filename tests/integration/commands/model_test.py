@@ -73,3 +73,11 @@ def test_one_seed_after_another(seed, pytestconfig):
         check_nodes_agree(current)
         if time.monotonic() > deadline:
             break
+
+
+@pytest.mark.parametrize("packed, member", [(0, "m" * 65), (128, "m")], ids=["long", "many"])
+def test_the_member_that_converts_a_sorted_set_keeps_a_negative_zero(node, start_node, reference, packed, member):
+    commands = [*[("ZADD", "z", i - 64, i) for i in range(packed)], ("ZADD", "z", "-0", member),
+                ("ZRANGE", "z", 0, -1, "WITHSCORES"), ("ZSCORE", "z", member)]
+    assert node.client().pipeline(commands) == reference.client().pipeline(commands)
+    assert start_node({"raft.feature-level-max": 1}).client().pipeline(commands)[-1] == b"0", "as in version 0.9"
