@@ -23,6 +23,7 @@
 #include "base/host.h"
 #include "base/log.h"
 #include "base/random.h"
+#include "base/scheduler/worker_pool.h"
 #include "cluster/membership/impl.h"
 #include "keyspace/keyspace.h"
 #include "net/resolver.h"
@@ -499,6 +500,7 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
 }
 
 Status IdentityService::Create(std::vector<Address> others) {
+  const scheduler::WorkerPool::LongWait wait;
   if (restarting_) return Restarting();
   if (others.empty()) others = CurrentPeers().listed;
   while (true) {
@@ -512,6 +514,7 @@ Status IdentityService::Create(std::vector<Address> others) {
 }
 
 Status IdentityService::Join(const std::vector<Address>& contacts) {
+  const scheduler::WorkerPool::LongWait wait;
   KIWI_RETURN_IF_ERROR(local_.RequireCluster().status());
   const int64_t deadline_ns = local_.clock->MonotonicNs() + kJoinNs;
   while (!restarting_) {
@@ -672,6 +675,7 @@ Status IdentityService::Commit(JoinToken& token) {
 }
 
 Status IdentityService::Replace(raft::NodeId id, Address address) {
+  const scheduler::WorkerPool::LongWait wait;
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   KIWI_RETURN_IF_ERROR(cluster->manager().PrepareToLose(id, /*force=*/false));
   const raft::Membership membership = local_.node().membership();

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/log.h"
+#include "base/scheduler/worker_pool.h"
 #include "cluster/membership/impl.h"
 #include "raft/core/confchange.h"
 #include "raft/core/quorum.h"
@@ -332,10 +333,11 @@ Status MembershipManager::HandOver(raft::NodeId to) {
 }
 
 bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
+  const scheduler::WorkerPool::LongWait wait;
   const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
   while (!done()) {
     if (stopping_ || clock_->MonotonicNs() > deadline_ns) return false;
-    // Apply committed entries on this thread, because it may be the only worker.
+    // Apply committed entries on this thread, because the pool may have no substitute for it.
     node_->ApplyCommitted(MayBlock::kYes);
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }

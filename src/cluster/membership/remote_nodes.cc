@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "base/scheduler/worker_pool.h"
 
 namespace kiwi::membership {
 namespace {
@@ -56,6 +57,7 @@ void RemoteNodes::Send(const Address& to, raft::NodeId peer, const identity::Req
 
 std::vector<Result<std::string>> RemoteNodes::CallEach(std::span<const Address> addresses,
                                                        const identity::Request& request) {
+  const scheduler::WorkerPool::LongWait wait;
   const auto replies = std::make_shared<Replies>();
   {
     MutexLock lock(replies->mu);

@@ -9,9 +9,13 @@ import time
 
 import pytest
 
+from testing.cluster import STEADY, Cluster
 from testing.resp import encode, info, ok, unanswered
 from testing.server import FAULTS, Server
 from testing.wait import join_all, wait_until
+
+# The pool cannot grow, as during the cooldown after a failed growth.
+ONE_WORKER = FAULTS | STEADY | {"runtime.storage-threads-max": 1, "runtime.storage-reserve": "no"}
 
 
 class Talker:
@@ -285,9 +289,9 @@ def test_the_loops_are_limited_to_the_usable_cores():
 
 
 @pytest.mark.parametrize("command", ["RAFT.FETCH_BACKUP 0", "RAFT.CHECKPOINT", "SAVE"])
-def test_a_wait_for_a_checkpoint_does_not_occupy_the_only_worker(start_node, command):
-    """The pool cannot grow, as during the cooldown after a failed growth."""
-    node = start_node(FAULTS | {"runtime.storage-threads-max": 1, "runtime.storage-reserve": "no"})
+@pytest.mark.parametrize("role", ["standalone", "follower"])
+def test_a_wait_for_a_checkpoint_does_not_occupy_the_only_worker(start_node, start_cluster, role, command):
+    node = start_node(ONE_WORKER) if role == "standalone" else start_cluster(ONE_WORKER).followers()[0]
     waiting, other = node.client(), node.client()
     ok(other.command("SET", "a", 1))
     ok(other.command("FAULT.INJECT", "slow-disk", 60_000))
@@ -296,3 +300,20 @@ def test_a_wait_for_a_checkpoint_does_not_occupy_the_only_worker(start_node, com
     assert other.command("KEYS", "*") == [b"a"]
     assert unanswered(waiting)
     node.kill()
+
+
+@pytest.mark.parametrize("command", ["RAFT.TRANSFER_LEADER", "RAFT.NODE REPLACE"])
+def test_a_wait_for_a_silent_node_does_not_occupy_the_only_worker(command):
+    def overtaken():
+        """May fail on a busy machine, because the command gives up after a few seconds."""
+        with Cluster(ONE_WORKER) as cluster:
+            leader, silent = cluster.leader(), cluster.followers()[0]
+            waiting, other = leader.client(), leader.client()
+            silent.pause()
+            waiting.send(encode(*command.split(), silent.id))
+            for _ in range(20):
+                assert other.command("KEYS", "*") == []
+            still_waits = unanswered(waiting)
+            silent.kill()
+            return still_waits
+    wait_until("other requests overtake the command", overtaken)
