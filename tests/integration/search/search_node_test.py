@@ -245,9 +245,10 @@ def test_large_documents_are_returned_whole(client):
     queries = [("FT.SEARCH", "i", "@t:{a}", "RETURN", 1, "large"), ("FT.SEARCH", "j", "*", "RETURN", 1, "$.large")]
     expected = [[2, b"d:1", [b"large", large], b"d:2", [b"large", large]], [1, b"j:1", [b"$.large", large]]]
     assert client.pipeline(queries) == expected
-    # The queries of a transaction share one second, which a slow build would spend on the first reply.
     for query, reply in zip(queries, expected):
         assert client.pipeline([("MULTI",), query, ("EXEC",)])[-1] == [reply]
+    if not is_sanitized():  # Such a build spends the transaction's one second for queries on the first reply.
+        assert client.pipeline([("MULTI",), *queries, ("EXEC",)])[-1] == expected
 
 
 def test_a_query_sees_whole_transactions_while_segments_come_and_go(node, client):
