@@ -41,6 +41,8 @@ DIFFERENCES = [
                "^(sort|georadius|georadiusbymember|pfcount)/", "error waited tracked invalidations",
                r"<> .(OOM|READONLY|NOREPLICAS|MOVED|EXECABORT|ERR Write)|^(False|\d)|(?s:<>.*c[01]\n)"),
     Difference("A read-only node is no replica, so it can wait for other nodes.", "^wait(aof)?/.*/read_only/", "error"),
+    Difference("Kiwi's nodes have their logs on disk. The reference runs without an append-only file.", "^waitaof/",
+               "reply", r"\[[01], [012]\].* <> .*\[0, 0\]"),
     # Events and tracking
     Difference("A command that finds an expired key leaves its removal to the background, unless it creates it anew.",
                "/expired/", "events", erased=r"^(.*) expired\n(?!(.*\n)*\1 new$)"),
