@@ -63,12 +63,9 @@ def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if item not in unwanted]
     # Exclusive tests come last, so that the workers drain only once.
     items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
-    slice_timeout = float(config.getini("timeout")) * config.option.cells / CELLS
-    for item in items:
-        if config.option.soak:
+    if config.option.soak:
+        for item in items:
             item.add_marker(pytest.mark.timeout(0), append=False)
-        elif item.originalname == "test_a_slice" and config.option.cells > CELLS:
-            item.add_marker(pytest.mark.timeout(slice_timeout))
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)

@@ -13,6 +13,7 @@ from matrix.differences import unintended
 from matrix.sizes import all_sizes
 from matrix.values import Values
 from testing import paths
+from testing.plugin import CELLS
 from testing.resp import info
 from testing.server import Reference
 
@@ -77,10 +78,18 @@ def run_cells(condition, layout, seed, pattern, count):
         pytest.fail("\n".join([f"{len(failures)} of {len(chosen)} cells differ", *failures]), pytrace=False)
 
 
-@pytest.mark.parametrize("condition, layout", [
-    pytest.param(condition, layout,
-                 marks=[pytest.mark.slow] * (layout == "spread" and condition not in QUICK_WHEN_SPREAD))
-    for condition, layout in PARTS])
+def pytest_generate_tests(metafunc):
+    """Parametrizes test_a_slice, whose timeout grows with --cells."""
+    if metafunc.function is not test_a_slice:
+        return
+    config = metafunc.config
+    timeout = pytest.mark.timeout(float(config.getini("timeout")) * max(1, config.option.cells / CELLS))
+    metafunc.parametrize("condition, layout", [
+        pytest.param(condition, layout,
+                     marks=[timeout] + [pytest.mark.slow] * (layout == "spread" and condition not in QUICK_WHEN_SPREAD))
+        for condition, layout in PARTS])
+
+
 def test_a_slice(pytestconfig, condition, layout):
     option = pytestconfig.option
     run_cells(condition, layout, SLICE_SEED if option.seed is None else option.seed, option.cell, option.cells)
