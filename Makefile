@@ -9,7 +9,8 @@ PYTHON ?= /usr/bin/python3
 
 CONFIGURE = cmake --log-level=WARNING >/dev/null --preset
 NINJA = ninja -j$(JOBS) -C
-CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(TEST_JOBS) --test-dir
+CTEST_JOBS = $(TEST_JOBS)
+CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(CTEST_JOBS) --test-dir
 PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(if $(TLS),--tls) $(ARGS)
 SOAK = $(PYTHON) -m pytest --soak -sv $(if $(SEED),--seed=$(SEED)) $(if $(TLS),--tls) $(ARGS)
 TCL = $(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT))
@@ -109,6 +110,8 @@ test-asan: export LSAN_OPTIONS = use_unaligned=1
 test-asan: MATRIX = tests/integration/matrix $(addprefix --cells=,$(CELLS))
 test-asan test-tsan: export UBSAN_OPTIONS = print_stacktrace=1
 test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 die_after_fork=0 suppressions=$(CURDIR)/utils/tsan.supp
+# Under ThreadSanitizer the unit tests are CPU-bound, and time out if they share cores.
+test-tsan: CTEST_JOBS = $(JOBS)
 test-asan test-tsan: test-%: test-deps configure-%
 	@$(NINJA) build-$* $(if $(TESTS),all,kiwi-server kiwi-ctl unit_tests)
 	@$(CTEST) build-$* -L unit
