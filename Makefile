@@ -196,6 +196,7 @@ test-upgrade: test-deps programs ## build version 0.9, and upgrade its clusters 
 	@$(PYTEST) --older-server=.cache/kiwi-0.9/build/src/kiwi-server tests/integration/cluster/json_upgrade_test.py \
 	  tests/integration/search/search_cluster_test.py \
 	  tests/integration/operations/rolling_restart_test.py \
+	  tests/integration/shards/busy_migration_test.py::test_writes_are_repeated_at_the_level_of_the_source \
 	  tests/integration/shards/sharded_search_test.py::test_a_shard_gets_the_indexes_after_its_upgrade
 
 test-s3: test-deps programs ## back up to SeaweedFS, kill it and the archiver under load, and restore (needs micromamba)

@@ -144,6 +144,8 @@ class ChunkApplier {
     const keyspace::Cause cause = {.command = command->full_name, .args = args};
     keyspace::AccessContext access = access_;
     access.cause = &cause;
+    // The leader refuses chunks from a higher level, which other members may not support.
+    access.feature_level = std::min(access.feature_level, write.feature_level);
     if (write.unix_ms) {
       access.now_ms = access_.FromUnixMs(*write.unix_ms);
       access.unix_offset_ms += write.drift_ms;

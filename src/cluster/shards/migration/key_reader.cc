@@ -126,7 +126,8 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
   const keyspace::Cause& cause = *access.cause;
   const int64_t work_ns = local_.clock->MonotonicNs() - begin_ns_;
   commands::RepeatedWrite write = {.unix_ms = access.now_ms + unix_offset_ms_,
-                                   .drift_ms = access.unix_offset_ms - unix_offset_ms_};
+                                   .drift_ms = access.unix_offset_ms - unix_offset_ms_,
+                                   .feature_level = access.feature_level};
   MutexLock lock(mu_);
   if (!complete) {
     for (const std::string_view key : keys_) MakeStale(key);

@@ -216,6 +216,7 @@ Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
                            .chunks = number};
   return channel_.Send({.step = {StepKind::kChunk, named, acknowledged_},
                         .growth_bytes = chunk.growth_bytes,
+                        .feature_level = local_.node->feature_level(),
                         .urgent = thaw_ms_ != 0},
                        chunk.keys, TimeoutMs());
 }

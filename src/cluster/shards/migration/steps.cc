@@ -106,6 +106,8 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
 // Proposes a chunk, and replies once the chunk is applied. Does not wait for a disk sync, because
 // syncing kReady later makes all chunks durable.
 void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
+  // The source's level can rise during a migration.
+  if (const Status status = CheckLevel(request); !status.ok()) return reply(status);
   if (!request.urgent && local_.node->proposer().holds_bulk())
     return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
   // Refuse the chunk here while old keys are being purged. The applier would refuse it too, but
@@ -129,13 +131,18 @@ Result<std::string> StepServer::MakeReply(const Status& status) const {
   return Encode(channel_.UnixMs());
 }
 
-Status StepServer::CheckOffer(const StepRequest& request) const {
+Status StepServer::CheckLevel(const StepRequest& request) const {
   if (const uint64_t level = local_.node->feature_level(); level < request.feature_level) {
     return {StatusCode::kInvalidArgument,
             "the target is at feature level " + std::to_string(level) + " and the source at " +
                 std::to_string(request.feature_level) +
                 "; upgrade the target's nodes, and remove their raft.feature-level-max"};
   }
+  return {};
+}
+
+Status StepServer::CheckOffer(const StepRequest& request) const {
+  KIWI_RETURN_IF_ERROR(CheckLevel(request));
   if (request.step.kind == StepKind::kBegin)
     KIWI_RETURN_IF_ERROR(CheckFreeSpace(request.growth_bytes));
   if (local_.store->users_version() < std::max<uint64_t>(request.shared_version, 1))

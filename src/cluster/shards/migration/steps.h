@@ -84,6 +84,7 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
+  Status CheckLevel(const StepRequest& request) const;
   // Returns an error if `bytes` would not fit under maxmemory even after evictions. This check
   // keeps a doomed import from evicting keys.
   Status CheckFreeSpace(uint64_t bytes) const;
