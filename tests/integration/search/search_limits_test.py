@@ -1,8 +1,10 @@
 """What a query may take from a node: workers, time and memory."""
 import contextlib
+import os
 
 import pytest
 
+from testing.paths import is_sanitized
 from testing.resp import encode, error_of, info, ok, unanswered
 from testing.wait import wait_until
 
@@ -30,9 +32,9 @@ def fill(client, word):
 
 
 @contextlib.contextmanager
-def sent(node, query):
+def sent(node, query, count=CLIENTS):
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(node.client()) for _ in range(CLIENTS)]
+        clients = [stack.enter_context(node.client()) for _ in range(count)]
         for client in clients:
             client.send(encode(*query))
         yield clients
@@ -67,12 +69,15 @@ def test_waiting_queries_get_their_turn(node, client, word):
 
 
 def test_slow_queries_hold_up_no_shard(start_shards, word, slow):
+    # Shards cap TIMEOUT at a minute, and under a sanitizer each query works for up to a second before it needs a
+    # permit. A node has a permit for each core.
+    count = min(CLIENTS, os.cpu_count() + 14) if is_sanitized() else CLIENTS
     shards = start_shards()
     first, second = shards.leader(0), shards.leader(1)
     with second.client() as client:
         fill(client, word)  # The tag {a} belongs to this shard.
-        with sent(first, slow + ("TIMEOUT", 60000)) as waiters:
-            wait_until("queries wait", lambda: clients_stat(first, "blocked") > CLIENTS - 8)
+        with sent(first, slow + ("TIMEOUT", 60000), count) as waiters:
+            wait_until("queries wait", lambda: clients_stat(first, "blocked") > count - 8)
             assert client.command("EVAL", "return 1", 0) == 1
             assert first.command("FT.SEARCH", "i", "@n:[1 1]", "NOCONTENT") == [1, b"d:{a}1"]
             assert any(map(unanswered, waiters))
