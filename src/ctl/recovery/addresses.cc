@@ -32,6 +32,8 @@ using identity::Surveyed;
 
 // The introduction is repeated, because it expires, and because a node forgets it at a restart.
 constexpr int64_t kIntroductionPeriodNs = 5'000'000'000;
+// How long to wait for a named node, which has usually just been started.
+constexpr int64_t kNamedNodeWaitMs = 10'000;
 
 // The running members of a cluster, by shard and node id.
 using RunningMembers = std::map<std::pair<shards::ShardId, raft::NodeId>, NodeView>;
@@ -53,16 +55,21 @@ std::vector<shards::ShardInfo> ShardsStoredBy(const NodeView& node) {
 }
 
 // Surveys the `named` nodes, and fails unless all of them answer and belong to one cluster.
-Result<std::vector<Surveyed>> SurveyNamed(identity::Nodes& nodes, std::span<const Address> named) {
-  std::vector<Surveyed> all = identity::Survey(nodes, named);
+Result<std::vector<Surveyed>> SurveyNamed(identity::Nodes& nodes, std::span<const Address> named,
+                                          int64_t timeout_ms) {
+  std::vector<Surveyed> all;
+  const auto survey = [&]() -> Status {
+    all = identity::Survey(nodes, named);
+    const auto silent = std::ranges::find_if(all, [](const Surveyed& node) { return !node.view; });
+    if (silent == all.end()) return {};
+    return {StatusCode::kBusy,
+            fmt::format("{} does not answer ({}); kiwi-ctl needs the nodes' raft addresses "
+                        "and raft secret, and with tls-cluster a node's certificate",
+                        silent->address.ToString(), silent->error)};
+  };
+  KIWI_RETURN_IF_ERROR(RetryWhileBusy(std::min(timeout_ms, kNamedNodeWaitMs), survey));
   for (const Surveyed& node : all) {
     const std::string at = node.address.ToString();
-    if (!node.view) {
-      return Status(StatusCode::kUnavailable,
-                    fmt::format("{} does not answer ({}); kiwi-ctl needs the nodes' raft addresses "
-                                "and raft secret, and with tls-cluster a node's certificate",
-                                at, node.error));
-    }
     if (node.view->membership.cluster_id == 0)
       return Status(StatusCode::kInvalidArgument, at + " belongs to no cluster");
     if (node.view->membership.cluster_id != all.front().view->membership.cluster_id) {
@@ -263,7 +270,8 @@ Status ChangeAddresses(const RaftAccessOptions& options) {
   if (NamesOneMember(options.addresses))
     return SetMemberAddress(options.cluster, options.addresses[0], options.addresses[1]);
   KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
-  KIWI_ASSIGN_OR_RETURN(std::vector<Surveyed> all, SurveyNamed(*access.nodes, access.addresses));
+  KIWI_ASSIGN_OR_RETURN(std::vector<Surveyed> all,
+                        SurveyNamed(*access.nodes, access.addresses, options.cluster.timeout_ms));
   if (all.front().view->self.raft_port == 0)
     return {StatusCode::kInvalidArgument, "this node has no raft.port, and so no peers to tell"};
   SurveyStored(*access.nodes, &all);

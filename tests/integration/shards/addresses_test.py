@@ -1,6 +1,8 @@
 """`kiwi-ctl address` reconnects nodes and shards that have moved, and needs no leader (docs/operations.md)."""
 import re
 import shutil
+import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -87,6 +89,19 @@ def test_members_are_named_in_several_runs(start_cluster):
     assert "node 3 of shard 1 does not answer" in succeeded(partial) + partial.stderr
     assert succeeded(address([first, third])).count(" is at ") == 3
     cluster.wait_serving()
+
+
+def test_a_named_node_may_miss_the_first_call(start_shards):
+    [server] = start_shards(shards=1).servers
+    server.kill()
+    server.args["raft.port"] = free_port()
+    with ThreadPoolExecutor() as pool:
+        with socket.create_server(("127.0.0.1", server.raft_port)) as listener:
+            listener.settimeout(60)
+            command = pool.submit(address, [server])
+            listener.accept()[0].close()
+        start([server])
+        assert f"is at {raft_address(server)}" in succeeded(command.result())
 
 
 def test_single_address_is_accepted_with_and_without_a_leader(start_cluster):
